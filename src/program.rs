@@ -16,10 +16,10 @@ pub fn run_program() -> ExitCode {
     let result = run();
     tools::flush_warnings();
     if let Err(failure) = result {
-        if !failure.reason.is_empty() {
+        if matches!(failure, Failure::Reported { .. }) {
             logging::write_final_message(&format!("keva: {failure}"));
         }
-        return ExitCode::from(failure.code);
+        return ExitCode::from(failure.code());
     }
     ExitCode::SUCCESS
 }

@@ -20,7 +20,7 @@ pub(crate) const HOUR: Duration = Duration::from_secs(3600);
 
 /// The scripted reply and delays of one connection.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Step {
+pub(crate) struct ScriptedReply {
     /// The HTTP status of the reply. With zero, the connection ends without a reply.
     pub(crate) status: u16,
     pub(crate) body: &'static str,
@@ -35,10 +35,10 @@ pub(crate) struct Step {
     pub(crate) sleep_after: Duration,
 }
 
-impl Step {
-    pub(crate) const fn reply(status: u16, body: &'static str) -> Step {
+impl ScriptedReply {
+    pub(crate) const fn reply(status: u16, body: &'static str) -> ScriptedReply {
         let zero = Duration::ZERO;
-        Step {
+        ScriptedReply {
             status,
             body,
             connect_after: zero,
@@ -57,14 +57,14 @@ pub(crate) struct World {
     pub(crate) now: BootTime,
     random: u128,
     /// The scripts for the next connections to the default node. Once they are used up, the node refuses connections.
-    pub(crate) steps: VecDeque<Step>,
+    pub(crate) steps: VecDeque<ScriptedReply>,
     /// What the node at each address replies. All other hosts are switched off.
     pub(crate) replies: BTreeMap<String, String>,
     /// The nodes that refuse requests meant for another cluster, by address: each node's cluster ID, and the headers of
     /// its refusal.
     pub(crate) clusters: BTreeMap<&'static str, (u64, String)>,
     /// The delays of slow nodes, by address.
-    pub(crate) delays: BTreeMap<&'static str, Step>,
+    pub(crate) delays: BTreeMap<&'static str, ScriptedReply>,
     /// Replaces the nodes' replies to `/readyz`.
     pub(crate) check_reply: Option<&'static str>,
     /// The node at this address loses power at this time.
@@ -229,7 +229,7 @@ impl Host for FakeHost {
 struct FakeSocket {
     host: FakeHost,
     cluster: Option<(u64, String)>,
-    step: Step,
+    step: ScriptedReply,
     reply: String,
     input: VecDeque<u8>,
     timeout: Duration,

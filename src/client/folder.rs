@@ -4,9 +4,8 @@ use serde::Deserialize;
 
 use crate::client::call::Call;
 use crate::client::error::Error;
-use crate::client::listing::{ListedKey, Listing};
-use crate::client::listing_stream::ListingSink;
-use crate::client::value_json::decode_value;
+use crate::client::listing::{Listing, ValuedKey};
+use crate::client::listing_stream::{ListingLine, ListingSink};
 use crate::client::watch::check_set_size;
 use crate::common::mark::is_mark;
 
@@ -17,8 +16,9 @@ pub(crate) struct Folder {
     pub(crate) keys: Vec<StoredKey>,
 }
 
-/// A key with its value.
-#[derive(Debug)]
+/// A key with its decoded value.
+#[derive(Deserialize, Debug)]
+#[serde(try_from = "ValuedKey")]
 pub(crate) struct StoredKey {
     pub(crate) key: String,
     pub(crate) revision: u64,
@@ -28,27 +28,25 @@ pub(crate) struct StoredKey {
     pub(crate) value: Vec<u8>,
 }
 
-/// The fields that a listing with values adds to a [`ListedKey`].
-#[derive(Deserialize)]
-struct ValueJson {
-    content_type: Option<String>,
-    value: Option<String>,
-    value_base64: Option<String>,
+impl StoredKey {
+    /// Parses the JSON of a key in a listing with values.
+    pub(crate) fn parse(json: &str) -> Result<StoredKey, Error> {
+        serde_json::from_str(json).map_err(Error::bad_reply)
+    }
 }
 
-impl StoredKey {
-    /// Decodes a key of a listing with values. `listed` was parsed from `json`.
-    pub(crate) fn decode(listed: &ListedKey, json: &str) -> Result<StoredKey, Error> {
-        let ValueJson { content_type, value, value_base64 } =
-            serde_json::from_str(json).map_err(Error::bad_reply)?;
-        let value = decode_value(value, value_base64).map_err(Error::bad_reply)?;
-        Ok(StoredKey {
-            key: listed.key.clone(),
-            revision: listed.revision,
-            ttl: listed.ttl,
-            content_type,
-            value: value.ok_or_else(|| Error::bad_reply("a key has no value"))?,
-        })
+impl TryFrom<ValuedKey> for StoredKey {
+    type Error = String;
+
+    fn try_from(valued: ValuedKey) -> Result<StoredKey, String> {
+        let ValuedKey { key, revision, ttl, content_type, value, .. } = valued;
+        Ok(StoredKey { key, revision, ttl, content_type, value: value.decode()? })
+    }
+}
+
+impl ListingLine for StoredKey {
+    fn key(&self) -> &str {
+        &self.key
     }
 }
 
@@ -57,27 +55,21 @@ impl StoredKey {
 struct FolderSink {
     keys: Vec<StoredKey>,
     bytes: usize,
-    /// The first error since the last flush.
-    error: Option<Error>,
 }
 
 impl ListingSink for FolderSink {
+    type Line = StoredKey;
     type Error = Error;
 
     fn begin(&mut self, _: u64) {}
 
-    fn key(&mut self, listed: &ListedKey, json: &str) {
-        match StoredKey::decode(listed, json) {
-            Ok(stored) => {
-                self.bytes += stored.key.len() + stored.value.len();
-                self.keys.push(stored);
-            }
-            Err(error) => drop(self.error.get_or_insert(error)),
-        }
+    fn key(&mut self, stored: StoredKey, _: &str) {
+        self.bytes += stored.key.len() + stored.value.len();
+        self.keys.push(stored);
     }
 
     fn flush(&mut self) -> Result<(), Error> {
-        self.error.take().map_or_else(|| check_set_size(self.bytes), Err)
+        check_set_size(self.bytes)
     }
 }
 

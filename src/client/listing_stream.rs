@@ -9,6 +9,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use crate::client::call::Call;
@@ -24,16 +25,28 @@ const SILENCE: Duration = Duration::from_secs(5);
 /// The maximum number of bytes of a stream that are read at once.
 const READ_BYTES: usize = 64 << 10;
 
+/// What a sink reads from the JSON of one key.
+pub trait ListingLine: DeserializeOwned {
+    fn key(&self) -> &str;
+}
+
+impl ListingLine for ListedKey {
+    fn key(&self) -> &str {
+        &self.key
+    }
+}
+
 /// Receives the keys of a listing.
 pub trait ListingSink {
+    type Line: ListingLine;
     type Error: From<Error>;
 
     /// Called once, before any key. `revision` is the revision at which the first keys were read.
     fn begin(&mut self, revision: u64);
 
-    /// Called for each key. `json` is the JSON object that `listed` was parsed from. If it has a value, that is its
+    /// Called for each key. `json` is the JSON object that `line` was parsed from. If it has a value, that is its
     /// last field.
-    fn key(&mut self, listed: &ListedKey, json: &str);
+    fn key(&mut self, line: Self::Line, json: &str);
 
     /// Called after each page or piece of the stream. An error ends the listing.
     fn flush(&mut self) -> Result<(), Self::Error>;
@@ -182,10 +195,10 @@ impl<S: ListingSink> Reader<'_, S> {
     }
 
     fn add(&mut self, json: &str) -> serde_json::Result<()> {
-        let listed: ListedKey = serde_json::from_str(json)?;
-        self.sink.key(&listed, json);
+        let line: S::Line = serde_json::from_str(json)?;
+        line.key().clone_into(self.last_key.get_or_insert_default());
+        self.sink.key(line, json);
         self.received.count += 1;
-        self.last_key = Some(listed.key);
         Ok(())
     }
 }
@@ -219,13 +232,14 @@ mod tests {
     }
 
     impl ListingSink for Recorder {
+        type Line = ListedKey;
         type Error = Error;
 
         fn begin(&mut self, revision: u64) {
             self.pending += &format!("{revision}\n");
         }
 
-        fn key(&mut self, _: &ListedKey, json: &str) {
+        fn key(&mut self, _: ListedKey, json: &str) {
             self.pending += &format!("{json}\n");
         }
 

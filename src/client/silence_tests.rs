@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use crate::client::error::Error;
-use crate::client::fake_host::{A, B, C, FakeHost, HOUR, Step, World};
+use crate::client::fake_host::{A, B, C, FakeHost, HOUR, ScriptedReply, World};
 use crate::client::host::{BootTime, Host as _};
 use crate::client::keys::Put;
 use crate::client::lock::{Deadlines, Holder, LockKey};
@@ -13,15 +13,15 @@ use crate::client::watch::Watched;
 const DONE: &str = "HTTP/1.1 200 OK\r\nKeva-Revision: 1\r\n\r\n";
 const TTL: Duration = Duration::from_secs(3);
 
-const PROMPT: Step = Step::reply(200, "");
-const OFF: Step = Step { connect_after: HOUR, ..PROMPT };
-const FROZEN: Step = Step { reply_after: HOUR, check_after: HOUR, ..PROMPT };
+const PROMPT: ScriptedReply = ScriptedReply::reply(200, "");
+const OFF: ScriptedReply = ScriptedReply { connect_after: HOUR, ..PROMPT };
+const FROZEN: ScriptedReply = ScriptedReply { reply_after: HOUR, check_after: HOUR, ..PROMPT };
 
 fn millis(count: u64) -> Duration {
     Duration::from_millis(count)
 }
 
-fn cluster(nodes: [Step; 3], reply: &str) -> FakeHost {
+fn cluster(nodes: [ScriptedReply; 3], reply: &str) -> FakeHost {
     let host = FakeHost::default();
     host.reply(&[A, B, C], reply);
     host.world().delays = [A, B, C].into_iter().zip(nodes).collect();
@@ -51,7 +51,7 @@ fn silent_nodes_cost_less_than_a_quarter_second() {
 /// share of the timeout.
 #[test]
 fn a_silent_node_leaves_time_for_the_next_even_with_a_short_timeout() {
-    let host = cluster([Step { reply_after: HOUR, ..PROMPT }, PROMPT, PROMPT], DONE);
+    let host = cluster([ScriptedReply { reply_after: HOUR, ..PROMPT }, PROMPT, PROMPT], DONE);
     let mut client = host.client(&[A, B]);
     client.call().within(Duration::from_secs(1)).put(Put::new("k", "v")).expect("the second node works");
 }
@@ -76,10 +76,10 @@ fn a_replaced_token_does_not_keep_the_client_at_a_silent_node() {
 
 #[test]
 fn a_slow_cluster_gets_each_write_once() {
-    let slow_disk = Step { reply_after: millis(2400), ..PROMPT };
-    let far = Step { connect_after: millis(300), check_after: millis(300), ..slow_disk };
-    let leader = Step { check_after: millis(300), ..slow_disk };
-    let follower = Step { check_after: millis(800), ..slow_disk };
+    let slow_disk = ScriptedReply { reply_after: millis(2400), ..PROMPT };
+    let far = ScriptedReply { connect_after: millis(300), check_after: millis(300), ..slow_disk };
+    let leader = ScriptedReply { check_after: millis(300), ..slow_disk };
+    let follower = ScriptedReply { check_after: millis(800), ..slow_disk };
     for nodes in [[slow_disk; 3], [far; 3], [follower, leader, follower]] {
         let host = cluster(nodes, DONE);
         put(&host, &[A, B, C]);
@@ -91,8 +91,8 @@ fn a_slow_cluster_gets_each_write_once() {
 fn a_far_node_gets_its_turn_after_near_ones_have_refused() {
     let host = cluster(
         [
-            Step { connect_after: millis(900), ..PROMPT },
-            Step { connect_after: millis(100), ..PROMPT },
+            ScriptedReply { connect_after: millis(900), ..PROMPT },
+            ScriptedReply { connect_after: millis(100), ..PROMPT },
             PROMPT,
         ],
         "HTTP/1.1 507 x\r\n\r\n",
@@ -107,7 +107,7 @@ fn a_far_node_gets_its_turn_after_near_ones_have_refused() {
 fn wait_at_a(endpoints: &[&str], listed_node: &str, prepare: impl FnOnce(&mut World)) -> FakeHost {
     let queue =
         format!(r#"{DONE}{{"waiters":[{{"place":1,"key":"k","node":"{listed_node}","value":"v"}}]}}"#);
-    let host = cluster([Step { reply_after: millis(60_000), ..PROMPT }, PROMPT, PROMPT], &queue);
+    let host = cluster([ScriptedReply { reply_after: millis(60_000), ..PROMPT }, PROMPT, PROMPT], &queue);
     prepare(&mut host.world());
     let mut lock = LockKey::new(&host, "k", HOUR);
     lock.value = String::from("v");
@@ -150,7 +150,7 @@ fn a_waiter_whose_heartbeats_miss_its_node_takes_its_promise_back() {
 
 #[test]
 fn a_heartbeat_without_a_reply_does_not_delay_the_next() {
-    let host = cluster([Step { reply_after: millis(2900), ..FROZEN }; 3], DONE);
+    let host = cluster([ScriptedReply { reply_after: millis(2900), ..FROZEN }; 3], DONE);
     let taken = LockKey::new(&host, "k", HOUR).take(&mut host.client(&[A]).call(), None, &mut |_| {});
     assert_eq!((taken, requests(&host, "GET /readyz").len()), (Ok(true), 2));
 }
@@ -183,7 +183,7 @@ impl Holder for Command {
 
 #[test]
 fn a_lock_of_three_seconds_outlasts_an_election() {
-    let electing = Step { reply_after: millis(1200), check_after: millis(1200), ..PROMPT };
+    let electing = ScriptedReply { reply_after: millis(1200), check_after: millis(1200), ..PROMPT };
     let host = cluster([PROMPT, electing, electing], DONE);
     host.world().power_cut = Some((A, BootTime(millis(2001))));
     let mut client = host.client(&[A, B, C]);
@@ -197,7 +197,7 @@ fn a_lock_of_three_seconds_outlasts_an_election() {
 /// How long a watch needs for the change that only C sends. The streams of A and B go silent after `sent`.
 fn time_of_watch(header: &str, sent: &str) -> u64 {
     let head = format!("HTTP/1.1 200 OK\r\n{header}Keva-Revision: 1\r\n\r\n");
-    let host = cluster([Step { close_after: HOUR, ..PROMPT }; 3], &format!("{head}{sent}"));
+    let host = cluster([ScriptedReply { close_after: HOUR, ..PROMPT }; 3], &format!("{head}{sent}"));
     host.world().replies.insert(C.into(), head + "{\"event\":\"put\",\"revision\":2}\n");
     let watched = host
         .client(&[A, B, C])

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::client::call::Client;
 use crate::client::error::{Error, ErrorKind};
-use crate::client::fake_host::{A, B, FakeHost, HOUR, Step};
+use crate::client::fake_host::{A, B, FakeHost, HOUR, ScriptedReply};
 use crate::client::host::Host as _;
 use crate::client::keys::Put;
 use crate::client::lock::{HeldKey, LockKey, WaitPhase};
@@ -15,14 +15,14 @@ const TTL: Duration = Duration::from_secs(3);
 /// How long the cluster remembers an idempotency key.
 const REMEMBERED: Duration = Duration::from_millis(IDEMPOTENCY_MS_MIN);
 
-const DONE: Step = Step::reply(200, "");
-const BROKEN: Step = Step::reply(0, "");
-const FULL: Step = Step::reply(507, "");
-const TOO_OLD: Step = Step::reply(409, r#"{"code":"upgrade-needed"}"#);
-const ANSWER_GONE: Step = Step::reply(504, r#"{"code":"answer-gone"}"#);
-const LISTED: Step = Step::reply(200, r#"{"waiters":[{"place":1,"key":"k","value":"v"}]}"#);
+const DONE: ScriptedReply = ScriptedReply::reply(200, "");
+const BROKEN: ScriptedReply = ScriptedReply::reply(0, "");
+const FULL: ScriptedReply = ScriptedReply::reply(507, "");
+const TOO_OLD: ScriptedReply = ScriptedReply::reply(409, r#"{"code":"upgrade-needed"}"#);
+const ANSWER_GONE: ScriptedReply = ScriptedReply::reply(504, r#"{"code":"answer-gone"}"#);
+const LISTED: ScriptedReply = ScriptedReply::reply(200, r#"{"waiters":[{"place":1,"key":"k","value":"v"}]}"#);
 
-fn start(steps: &[Step]) -> (FakeHost, Client) {
+fn start(steps: &[ScriptedReply]) -> (FakeHost, Client) {
     let host = FakeHost::default();
     host.world().steps.extend(steps);
     let client = host.client(&[]);
@@ -33,7 +33,7 @@ fn kind_of<T>(result: Result<T, Error>) -> Option<ErrorKind> {
     result.err().map(|error| error.kind)
 }
 
-fn put_queued(steps: &[Step]) -> Option<ErrorKind> {
+fn put_queued(steps: &[ScriptedReply]) -> Option<ErrorKind> {
     let (_, mut client) = start(steps);
     let put = Put { if_absent: true, ttl: Some(TTL), ..Put::new("k", "v") };
     kind_of(client.call().put_queued(&put, TTL))
@@ -49,8 +49,8 @@ fn take_lock(client: &mut Client, slots: Option<u32>) -> Result<bool, Error> {
 /// forgotten the idempotency key by then, so it would apply a retry as a new write.
 #[test]
 fn a_write_is_not_retried_after_a_long_suspend() {
-    for first in [BROKEN, Step { reply_after: HOUR, ..BROKEN }] {
-        let (host, mut client) = start(&[first, Step { sleep_before: HOUR, ..DONE }]);
+    for first in [BROKEN, ScriptedReply { reply_after: HOUR, ..BROKEN }] {
+        let (host, mut client) = start(&[first, ScriptedReply { sleep_before: HOUR, ..DONE }]);
         assert_eq!(kind_of(client.call().put(Put::new("k", "v"))), Some(ErrorKind::Unknown));
         assert_eq!(host.world().requests.len(), 1);
     }
@@ -58,7 +58,7 @@ fn a_write_is_not_retried_after_a_long_suspend() {
 
 #[test]
 fn a_list_from_before_a_long_suspend_allows_no_repetition() {
-    let (host, mut client) = start(&[Step { reply_after: TTL, ..BROKEN }, LISTED, DONE]);
+    let (host, mut client) = start(&[ScriptedReply { reply_after: TTL, ..BROKEN }, LISTED, DONE]);
     // The host is suspended between the read of the queue and its reply.
     let has_slept = Cell::new(false);
     let sleep_once = || {
@@ -75,8 +75,8 @@ fn a_list_from_before_a_long_suspend_allows_no_repetition() {
 fn a_suspend_does_not_lengthen_later_attempts() {
     let timeout = Duration::from_millis(400);
     let (host, mut client) = start(&[
-        Step { sleep_before: HOUR, reply_after: HOUR, ..DONE },
-        Step { connect_after: HOUR, ..DONE },
+        ScriptedReply { sleep_before: HOUR, reply_after: HOUR, ..DONE },
+        ScriptedReply { connect_after: HOUR, ..DONE },
         DONE,
     ]);
     assert_eq!(kind_of(client.call().within(timeout).endless().get("k")), None);
@@ -85,7 +85,8 @@ fn a_suspend_does_not_lengthen_later_attempts() {
 
 #[test]
 fn a_retried_long_poll_waits_only_for_the_rest() {
-    let (host, mut client) = start(&[Step { reply_after: Duration::from_millis(5900), ..BROKEN }, DONE]);
+    let (host, mut client) =
+        start(&[ScriptedReply { reply_after: Duration::from_millis(5900), ..BROKEN }, DONE]);
     assert_eq!(kind_of(client.call().wait_for("k", Duration::from_secs(10))), None);
     let requests = &host.world().requests;
     assert!(requests[0].contains("?wait=10000ms&") && requests[1].contains("?wait=4000ms&"), "{requests:?}");
@@ -93,14 +94,14 @@ fn a_retried_long_poll_waits_only_for_the_rest() {
 
 #[test]
 fn a_put_whose_grant_cannot_be_confirmed_is_not_denied() {
-    let late_grant = Step { sleep_after: TTL / 2, ..DONE };
+    let late_grant = ScriptedReply { sleep_after: TTL / 2, ..DONE };
     assert_eq!(put_queued(&[late_grant]), Some(ErrorKind::Unknown));
     assert_eq!(put_queued(&[late_grant, FULL]), Some(ErrorKind::Unknown));
 }
 
 #[test]
 fn a_lock_whose_grant_cannot_be_confirmed_or_released_is_not_denied() {
-    let (_, mut client) = start(&[Step { sleep_after: TTL / 2, ..DONE }]);
+    let (_, mut client) = start(&[ScriptedReply { sleep_after: TTL / 2, ..DONE }]);
     assert_eq!(kind_of(take_lock(&mut client, None)), Some(ErrorKind::Unknown));
 }
 
@@ -151,7 +152,8 @@ fn a_refusal_settles_no_doubt_of_a_held_key() {
 /// The outcome stays unknown although a retry was seen in the queue, because the first attempt may still arrive.
 #[test]
 fn a_place_in_the_queue_settles_no_doubt() {
-    let lost_place = Step { reply_after: TTL / 3, ..Step::reply(503, r#"{"code":"lost-place"}"#) };
+    let lost_place =
+        ScriptedReply { reply_after: TTL / 3, ..ScriptedReply::reply(503, r#"{"code":"lost-place"}"#) };
     assert_eq!(put_queued(&[BROKEN, lost_place, LISTED]), Some(ErrorKind::Unknown));
 }
 
@@ -159,7 +161,7 @@ fn a_place_in_the_queue_settles_no_doubt() {
 /// whose outcome is unknown. With a new key, a delayed first attempt could take the lock again after its release.
 #[test]
 fn a_race_retries_the_write_that_is_in_doubt() {
-    let (host, mut client) = start(&[BROKEN, FULL, FULL, Step::reply(204, ""), DONE]);
+    let (host, mut client) = start(&[BROKEN, FULL, FULL, ScriptedReply::reply(204, ""), DONE]);
     assert_eq!(take_lock(&mut client, None), Ok(true));
     let requests = &host.world().requests;
     let key_of = |number: usize| requests[number].lines().find(|line| line.starts_with("Idempotency-Key"));
@@ -169,7 +171,7 @@ fn a_race_retries_the_write_that_is_in_doubt() {
 #[test]
 fn a_free_key_needs_one_connection_on_a_slow_link() {
     let round_trip = Duration::from_millis(300);
-    let grant = Step { sleep_before: round_trip, reply_after: round_trip * 11 / 10, ..DONE };
+    let grant = ScriptedReply { sleep_before: round_trip, reply_after: round_trip * 11 / 10, ..DONE };
     let (host, mut client) = start(&[grant, LISTED]);
     assert_eq!(kind_of(client.call().put_queued(&Put::new("k", "v"), TTL)), None);
     assert_eq!(host.world().requests.len(), 1);
@@ -180,7 +182,7 @@ fn a_free_key_needs_one_connection_on_a_slow_link() {
 fn lose_track_of_held_key() -> (FakeHost, Client, HeldKey) {
     let (host, mut client) = start(&[]);
     let mut key = HeldKey::new("k", "v", TTL);
-    for step in [BROKEN, Step { sleep_before: HOUR, ..DONE }] {
+    for step in [BROKEN, ScriptedReply { sleep_before: HOUR, ..DONE }] {
         host.world().steps.push_back(step);
         assert_eq!(kind_of(key.keep(&mut client, &|| false)), Some(ErrorKind::Unknown));
     }
@@ -198,14 +200,14 @@ fn a_held_key_does_not_replace_a_newer_holder_after_a_long_suspend() {
 #[test]
 fn a_held_key_that_may_remain_is_not_reported_as_deleted() {
     let (host, mut client, mut key) = lose_track_of_held_key();
-    host.world().steps.extend([Step::reply(200, "v"), Step::reply(200, "another")]);
+    host.world().steps.extend([ScriptedReply::reply(200, "v"), ScriptedReply::reply(200, "another")]);
     assert_eq!(kind_of(key.delete(&mut client.call())), Some(ErrorKind::Unknown));
     assert_eq!(key.delete(&mut client.call()), Ok(()));
 }
 
 #[test]
 fn a_false_condition_settles_the_doubt_of_a_put_in_the_queue() {
-    assert_eq!(put_queued(&[BROKEN, TOO_OLD, Step::reply(412, "")]), Some(ErrorKind::NeedsUpgrade));
+    assert_eq!(put_queued(&[BROKEN, TOO_OLD, ScriptedReply::reply(412, "")]), Some(ErrorKind::NeedsUpgrade));
 }
 
 #[test]
@@ -224,7 +226,7 @@ fn only_the_503_of_a_node_says_that_nothing_was_applied() {
 #[test]
 fn a_held_key_that_was_lost_is_written_again_only_if_absent() {
     // The first reply has no `ETag`, so the client does not know the key as its own.
-    let (host, mut client) = start(&[DONE, Step::reply(204, ""), DONE]);
+    let (host, mut client) = start(&[DONE, ScriptedReply::reply(204, ""), DONE]);
     let mut key = HeldKey::new("k", "v", TTL);
     for _ in 0..2 {
         assert_eq!(key.keep(&mut client, &|| false), Ok(()));
@@ -237,7 +239,7 @@ fn a_held_key_that_was_lost_is_written_again_only_if_absent() {
 /// applied that attempt, and forgets the idempotency key a fixed time later.
 #[test]
 fn further_lost_replies_do_not_extend_the_retries_of_a_write() {
-    let (host, mut client) = start(&vec![Step { reply_after: TTL, ..BROKEN }; 2_000]);
+    let (host, mut client) = start(&vec![ScriptedReply { reply_after: TTL, ..BROKEN }; 2_000]);
     assert_eq!(kind_of(client.call().within(HOUR).put(Put::new("k", "v"))), Some(ErrorKind::Unknown));
     assert!(host.world().requests.len() > 2, "the write is retried");
     assert!(host.now().0 < REMEMBERED, "the write was retried for {:?}", host.now().0);
@@ -265,7 +267,11 @@ fn further_calls_do_not_extend_the_retries_of_a_held_key() {
 
 #[test]
 fn a_lock_leaves_slow_disks_alone_after_two_grants_have_expired() {
-    let expired = [Step { sleep_after: 2 * TTL, ..DONE }, Step::reply(412, ""), Step::reply(412, "")];
+    let expired = [
+        ScriptedReply { sleep_after: 2 * TTL, ..DONE },
+        ScriptedReply::reply(412, ""),
+        ScriptedReply::reply(412, ""),
+    ];
     for (count, pause) in [(1, Duration::ZERO), (2, TTL)] {
         let (host, mut client) = start(&[expired.repeat(count), vec![DONE]].concat());
         let mut lock = LockKey::new(client.host(), "k", TTL);
@@ -301,7 +307,7 @@ fn a_harmless_write_whose_answer_is_gone_gets_a_new_idempotency_key() {
 #[test]
 fn a_held_key_whose_answer_is_gone_is_known_by_its_value() {
     for (value, is_own) in [("v", true), ("other", false)] {
-        let (_, mut client) = start(&[BROKEN, ANSWER_GONE, Step::reply(200, value)]);
+        let (_, mut client) = start(&[BROKEN, ANSWER_GONE, ScriptedReply::reply(200, value)]);
         let mut key = HeldKey::new("k", "v", TTL);
         assert_eq!(key.keep(&mut client, &|| false), Ok(()));
         assert_eq!(key.is_held(), is_own);
@@ -310,7 +316,7 @@ fn a_held_key_whose_answer_is_gone_is_known_by_its_value() {
 
 #[test]
 fn a_lock_that_is_refused_after_a_lost_reply_is_known_by_its_value() {
-    let false_condition = Step::reply(412, "");
+    let false_condition = ScriptedReply::reply(412, "");
     for (comparison, is_own) in [(DONE, true), (false_condition, false)] {
         let (_, mut client) = start(&[BROKEN, false_condition, comparison]);
         assert_eq!(take_lock(&mut client, None), Ok(is_own));
@@ -319,10 +325,11 @@ fn a_lock_that_is_refused_after_a_lost_reply_is_known_by_its_value() {
 
 #[test]
 fn a_lock_leaves_the_queue_only_behind_its_own_key() {
-    let late_grant = Step { reply_after: TTL, ..DONE };
+    let late_grant = ScriptedReply { reply_after: TTL, ..DONE };
     for (holder, writes) in [("v", 4), ("other", 2)] {
-        let read = Step::reply(200, holder);
-        let (host, mut client) = start(&[BROKEN, late_grant, LISTED, read, Step::reply(412, ""), DONE]);
+        let read = ScriptedReply::reply(200, holder);
+        let (host, mut client) =
+            start(&[BROKEN, late_grant, LISTED, read, ScriptedReply::reply(412, ""), DONE]);
         let mut lock = LockKey::new(client.host(), "k", HOUR);
         lock.value = String::from("v");
         assert_eq!(lock.take(&mut client.call(), None, &mut |_| {}), Ok(true));
@@ -334,8 +341,10 @@ fn a_lock_leaves_the_queue_only_behind_its_own_key() {
 
 #[test]
 fn a_gone_answer_is_a_success_only_after_an_attempt_in_doubt() {
-    let silent = Step { reply_after: HOUR, ..DONE };
-    for (first, kind) in [(BROKEN, None), (silent, None), (Step::reply(503, ""), Some(ErrorKind::Unknown))] {
+    let silent = ScriptedReply { reply_after: HOUR, ..DONE };
+    for (first, kind) in
+        [(BROKEN, None), (silent, None), (ScriptedReply::reply(503, ""), Some(ErrorKind::Unknown))]
+    {
         let (host, mut client) = start(&[first, ANSWER_GONE, DONE]);
         assert_eq!(kind_of(client.call().store(Put::new("k", "v"))), kind, "{first:?}");
         assert_eq!(host.world().requests.len(), 2, "it is not executed again");
@@ -364,7 +373,7 @@ fn a_release_whose_answer_is_gone_has_found_the_lock_held() {
 #[test]
 fn a_held_key_whose_answer_is_gone_is_tracked_again() {
     let (host, mut client, mut key) = lose_track_of_held_key();
-    let own_value = Step::reply(200, "v");
+    let own_value = ScriptedReply::reply(200, "v");
     host.world().steps.extend([own_value, BROKEN, ANSWER_GONE, own_value]);
     assert_eq!(kind_of(key.delete(&mut client.call())), Some(ErrorKind::Unknown));
     assert_eq!(key.keep(&mut client, &|| false), Ok(()));

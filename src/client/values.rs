@@ -4,7 +4,8 @@
 
 use crate::client::call::Call;
 use crate::client::error::Error;
-use crate::client::listing::{ListedKey, Listing, ValuedKey};
+use crate::client::folder::StoredKey;
+use crate::client::listing::{ListedKey, Listing};
 use crate::client::listing_stream::ListingSink;
 use crate::client::scan::{KeyGroup, Targets, key_range};
 
@@ -88,13 +89,16 @@ impl Call<'_> {
         ranges: &ValueRanges,
         mut take: impl FnMut(KeyValue),
     ) -> Result<(), Error> {
-        let mut sink = ValueSink { take: &mut take, error: None };
+        let mut sink = ValueSink { take: &mut take };
         for range in &ranges.ranges {
             let listing = key_range(prefix, &range.first, &range.last);
             if range.bytes > PAGED_BYTES_MAX {
                 self.stream_or_page_keys(Listing { with_values: true, ..listing }, &mut sink)?;
             } else {
-                self.each_valued_key(listing, |valued| sink.add(valued))?;
+                self.each_valued_key(listing, |valued| {
+                    sink.add(StoredKey::try_from(valued).map_err(Error::bad_reply)?);
+                    Ok::<(), Error>(())
+                })?;
             }
         }
         Ok(())
@@ -104,32 +108,26 @@ impl Call<'_> {
 /// Decodes the values of a listing.
 struct ValueSink<'a> {
     take: &'a mut dyn FnMut(KeyValue),
-    /// The first error since the last flush.
-    error: Option<Error>,
 }
 
 impl ValueSink<'_> {
-    fn add(&mut self, valued: ValuedKey) -> Result<(), Error> {
-        let ValuedKey { key, revision, value, .. } = valued;
-        let value = value.decode().map_err(Error::bad_reply)?;
+    fn add(&mut self, stored: StoredKey) {
+        let StoredKey { key, revision, value, .. } = stored;
         (self.take)(KeyValue { key, revision, value });
-        Ok(())
     }
 }
 
 impl ListingSink for ValueSink<'_> {
+    type Line = StoredKey;
     type Error = Error;
 
     fn begin(&mut self, _: u64) {}
 
-    fn key(&mut self, _: &ListedKey, json: &str) {
-        let parsed = serde_json::from_str(json).map_err(Error::bad_reply);
-        if let Err(error) = parsed.and_then(|valued| self.add(valued)) {
-            self.error.get_or_insert(error);
-        }
+    fn key(&mut self, stored: StoredKey, _: &str) {
+        self.add(stored);
     }
 
     fn flush(&mut self) -> Result<(), Error> {
-        self.error.take().map_or(Ok(()), Err)
+        Ok(())
     }
 }

@@ -11,14 +11,19 @@ use crate::client::{Error, ErrorKind, Refusal};
 use crate::common::services::Reason;
 use crate::tools::effects::{HAS_STARTED_COMMAND, WRITES};
 
-/// An exit code with its message.
+/// Why a command ends before it has returned a success.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("{reason}")]
-pub struct Failure {
-    /// The exit code.
-    pub code: u8,
-    /// The message. Empty if there is nothing to report, or the user's command has reported it already.
-    pub reason: String,
+pub enum Failure {
+    /// Keva reports the failure.
+    #[error("{reason}")]
+    Reported { code: u8, reason: String },
+    /// The exit code needs no message: it is that of the user's command, or the answer of `diff` or `grep`.
+    #[error("exit code {0}")]
+    Silent(u8),
+    /// Nothing has failed, and nothing is left to do: the output is complete, or its reader has left, as in
+    /// `keva keys | head -1`.
+    #[error("done")]
+    Done,
 }
 
 /// The operation failed, a condition was false, or the key does not exist.
@@ -52,86 +57,98 @@ pub(super) const EXIT_SIGNAL: u8 = 128;
 pub(super) const DETAILED_CODES_VARIABLE: &str = "KEVA_DETAILED_EXIT_CODES";
 
 impl Failure {
+    /// The exit code.
+    #[must_use]
+    pub fn code(&self) -> u8 {
+        match self {
+            Failure::Reported { code, .. } | Failure::Silent(code) => *code,
+            Failure::Done => 0,
+        }
+    }
+
+    /// Appends `text` to the message, if there is one.
+    pub(super) fn append(&mut self, text: &str) {
+        if let Failure::Reported { reason, .. } = self {
+            reason.push_str(text);
+        }
+    }
+
+    /// Changes the exit code of a failure that Keva reports. That of the user's command stays.
+    fn map_own_code(self, change: impl FnOnce(u8) -> u8) -> Failure {
+        match self {
+            Failure::Reported { code, reason } => Failure::Reported { code: change(code), reason },
+            other => other,
+        }
+    }
+
     /// The operation failed.
     pub(crate) fn failed(reason: impl ToString) -> Failure {
-        Failure { code: EXIT_FAILED, reason: reason.to_string() }
+        Failure::Reported { code: EXIT_FAILED, reason: reason.to_string() }
     }
 
     /// The usage is invalid.
     pub fn usage(reason: impl ToString) -> Failure {
-        Failure { code: EXIT_USAGE, reason: reason.to_string() }
+        Failure::Reported { code: EXIT_USAGE, reason: reason.to_string() }
     }
 
     /// This node was removed from the cluster, so a restart is useless. The systemd unit depends on this
     /// code.
     pub fn removed(reason: impl ToString) -> Failure {
-        Failure { code: EXIT_REMOVED, reason: reason.to_string() }
+        Failure::Reported { code: EXIT_REMOVED, reason: reason.to_string() }
     }
 
     /// The failure for a negative answer of the cluster: what was asked for does not exist, or a condition is false.
     pub(super) fn no(reason: impl ToString) -> Failure {
-        Failure { code: EXIT_NO, reason: reason.to_string() }
+        Failure::Reported { code: EXIT_NO, reason: reason.to_string() }
     }
 
     /// The answer of `keva diff` or `keva grep` is no. Their output says all, so it has no message.
     pub(super) fn silent_no() -> Failure {
-        Failure { code: EXIT_FAILED, reason: String::new() }
+        Failure::Silent(EXIT_FAILED)
     }
 
     /// The client lacks a right.
     pub(super) fn denied(reason: impl ToString) -> Failure {
-        Failure { code: EXIT_DENIED, reason: reason.to_string() }
+        Failure::Reported { code: EXIT_DENIED, reason: reason.to_string() }
     }
 
     /// Whether the cluster has refused the client, or has not served it.
     pub(super) fn is_denied_or_unserved(&self) -> bool {
-        matches!(self.code, EXIT_DENIED | EXIT_NOT_APPLIED)
+        matches!(self.code(), EXIT_DENIED | EXIT_NOT_APPLIED)
     }
 
     /// The wait for a lock has run out.
     pub(super) fn busy(reason: impl ToString) -> Failure {
-        Failure { code: EXIT_BUSY, reason: reason.to_string() }
+        Failure::Reported { code: EXIT_BUSY, reason: reason.to_string() }
     }
 
     /// The cluster has not served a request.
     pub(super) fn not_served(reason: impl ToString) -> Failure {
-        Failure { code: EXIT_NOT_APPLIED, reason: reason.to_string() }
+        Failure::Reported { code: EXIT_NOT_APPLIED, reason: reason.to_string() }
     }
 
     /// A failure with the message `reason`. It keeps the exit code of `cause` if that is one of
     /// `--detailed-exit-codes`, and has 1 otherwise. So an invalid request is not reported as the user's mistake.
     pub(super) fn caused_by(cause: impl Into<Failure>, reason: impl ToString) -> Failure {
-        let cause = cause.into();
-        let code = if cause.has_detailed_code() { cause.code } else { EXIT_FAILED };
-        Failure { code, reason: reason.to_string() }
-    }
-
-    fn has_detailed_code(&self) -> bool {
-        matches!(self.code, EXIT_NO | EXIT_DENIED | EXIT_NOT_APPLIED | EXIT_UNKNOWN)
-    }
-
-    /// Whether Keva itself has failed, and not the user's command. A failure of the user's command has no message.
-    fn is_from_keva(&self) -> bool {
-        !self.reason.is_empty()
+        let cause_code = cause.into().code();
+        let code = if is_detailed(cause_code) { cause_code } else { EXIT_FAILED };
+        Failure::Reported { code, reason: reason.to_string() }
     }
 
     /// Replaces Keva's detailed exit codes with 1, for a command that runs without `--detailed-exit-codes`.
     pub(super) fn with_plain_code(self) -> Failure {
-        if self.is_from_keva() && self.has_detailed_code() { Failure::failed(self.reason) } else { self }
+        self.map_own_code(|code| if is_detailed(code) { EXIT_FAILED } else { code })
     }
 
     /// Corrects the final exit code of a command that runs with `--detailed-exit-codes`. The code for "not applied"
     /// must be true of all that this process did, not only of its last request, because a script may then run the
     /// command again.
-    pub(super) fn with_detailed_code(mut self) -> Failure {
-        if self.code == EXIT_NOT_APPLIED {
-            if WRITES.may_have_written() {
-                self.code = EXIT_UNKNOWN;
-            } else if HAS_STARTED_COMMAND.load(Ordering::SeqCst) {
-                self.code = EXIT_FAILED;
-            }
-        }
-        self
+    pub(super) fn with_detailed_code(self) -> Failure {
+        self.map_own_code(|code| match code {
+            EXIT_NOT_APPLIED if WRITES.may_have_written() => EXIT_UNKNOWN,
+            EXIT_NOT_APPLIED if HAS_STARTED_COMMAND.load(Ordering::SeqCst) => EXIT_FAILED,
+            _ => code,
+        })
     }
 
     pub(super) fn cannot_write(path: &Path, error: &io::Error) -> Failure {
@@ -142,32 +159,33 @@ impl Failure {
         Failure::failed(format!("cannot start a thread: {error}; raise the limit of processes (ulimit -u)"))
     }
 
-    /// Exits silently with 0: the output is complete, or its reader has left, as in `keva keys | head -1`.
-    pub(super) fn output_closed() -> Failure {
-        Failure { code: 0, reason: String::new() }
-    }
-
     /// The reason that a wrapper reports to `keva services` if this failure ends it before the user's command ends. An
     /// outage of the cluster or a busy lock gives none, because it is not the fault of this host.
     pub(super) fn reason_for_service(&self) -> Option<Reason> {
-        match self.code {
+        match self.code() {
             0 | EXIT_NOT_APPLIED | EXIT_UNKNOWN | EXIT_BUSY => None,
             EXIT_NOT_STARTED | EXIT_NOT_FOUND => Some(Reason::NotStarted),
             _ => Some(Reason::Error),
         }
     }
 
-    /// For `diff` and `grep`: maps each failure to 2, so that 1 means only [`Failure::silent_no`].
+    /// This failure as `diff` and `grep` report it: with exit code 2, so that 1 means only [`Failure::silent_no`].
     pub(super) fn of_question(self) -> Failure {
-        if self.is_from_keva() { Failure::usage(self.reason) } else { self }
+        self.map_own_code(|_| EXIT_USAGE)
     }
 
-    /// For `lock`, `hold`, `once` and `env`: maps Keva's own exit codes to 125, so that they differ from
-    /// those of the user's command.
+    /// This failure as `lock`, `hold`, `once` and `env` report it: Keva's exit codes 1 and 2 become 125, so that they
+    /// differ from those of the user's command.
     pub(super) fn of_wrapper(self) -> Failure {
-        let is_ambiguous = matches!(self.code, EXIT_FAILED | EXIT_USAGE);
-        if self.is_from_keva() && is_ambiguous { Failure { code: EXIT_WRAPPER_FAILED, ..self } } else { self }
+        self.map_own_code(
+            |code| if matches!(code, EXIT_FAILED | EXIT_USAGE) { EXIT_WRAPPER_FAILED } else { code },
+        )
     }
+}
+
+/// Whether an exit code is one of `--detailed-exit-codes`.
+fn is_detailed(code: u8) -> bool {
+    matches!(code, EXIT_NO | EXIT_DENIED | EXIT_NOT_APPLIED | EXIT_UNKNOWN)
 }
 
 impl From<Error> for Failure {
@@ -181,6 +199,6 @@ impl From<Error> for Failure {
             ErrorKind::BadReply => EXIT_NOT_APPLIED,
             ErrorKind::Unknown => EXIT_UNKNOWN,
         };
-        Failure { code, reason: error.reason }
+        Failure::Reported { code, reason: error.reason }
     }
 }

@@ -5,7 +5,8 @@ use keva::common::util::rng::Rng;
 use keva::common::util::time::LogicalTime;
 use keva::node::kv::attribution::{Attribution, TIME_S_MAX};
 use keva::node::kv::command::{
-    Acquisition, Command, Condition, Matcher, Operation, RenewalTarget, Requirement, Transaction, Ttl, Write,
+    Acquisition, Command, Condition, Matcher, Operation, Rejection, RenewalTarget, Requirement, Transaction,
+    Ttl, Write,
 };
 use keva::node::kv::payload::{Payload, is_same_write, stamp, stamp_wall_clock};
 use keva::node::kv::session::WriteId;
@@ -178,6 +179,7 @@ pub(crate) fn command(rng: &mut Rng) -> Command {
         4 => Command::DeletePrefix { prefix: key },
         5 | 6 => Command::Transaction(transaction(rng)),
         7 if one_in(rng, 2) => Command::Tick,
+        8 if key.len() % 4 == 0 => Command::Reject(Rejection::OverQuota),
         7 => expiry(rng, key),
         _ => Command::Put {
             key,

@@ -177,7 +177,7 @@ impl Model {
                 Applied::Written
             }
             Command::ExpireOutcomes { .. } => unreachable!("no strategy expires outcomes"),
-            Command::Tick | Command::Upgrade => Applied::Written,
+            Command::Tick | Command::Upgrade | Command::Reject(_) => Applied::Written,
             Command::Renew(renewal) => self.renew(&mut keys, revision, renewal),
             Command::ExpireLeases { keys: named } => {
                 keys.retain(|name, key| {

@@ -22,5 +22,5 @@ pub use self::lock_key::{Deadlines, Holder, LockKey, RELEASE_TIMEOUT};
 pub(crate) use self::lock_key::{own_name, send_lock_write, unique_value};
 pub(crate) use self::margin::ElectionMargin;
 pub use self::mount_key::{Admission, MountKey};
-pub(crate) use self::waiting::LAST_RELEASE_TIMEOUT;
+pub(crate) use self::waiting::withdraw;
 pub use self::waiting::{Position, WaitPhase};

@@ -15,7 +15,7 @@ use crate::client::transport::request::Prepared;
 
 /// The timeout for deleting the lock's key after an abandoned wait, if the previous request has just failed. It is
 /// short, because the user may already have waited for [`RELEASE_TIMEOUT`].
-pub(crate) const LAST_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+const LAST_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a waiter keeps its place in a lock's queue without sending a heartbeat. The lock's TTL applies instead if
 /// it is longer. Without such a limit, dead waiters would get the lock one by one, and each would block it for a TTL.
@@ -62,7 +62,7 @@ impl LockKey {
         let Some(mut write) = self.stray_write.take() else { return result };
 
         report(WaitPhase::Withdrawing);
-        match self.withdraw(&mut call.client.call().single_round(), &mut write) {
+        match withdraw(&mut call.client.call().single_round(), &mut write, [&*self]) {
             Ok(()) => result,
             Err(error) => Err(result.err().unwrap_or(error).after_possible_write()),
         }
@@ -207,7 +207,7 @@ impl LockKey {
                 let rewritten = self.rewrite(call);
                 self.release_if_failed(call, rewritten)
             }
-            Err(error) => match self.withdraw(call, write) {
+            Err(error) => match withdraw(call, write, [&*self]) {
                 Ok(()) => Err(error),
                 Err(_) => Err(error.after_possible_write()),
             },
@@ -221,17 +221,6 @@ impl LockKey {
             // The key expires.
             Err(_) => Err(error.after_possible_write()),
         }
-    }
-
-    /// Undoes a write whose outcome is unknown, and gives up its place in the queue. If this fails, the key expires.
-    fn withdraw(&self, call: &mut Call<'_>, write: &mut Prepared) -> Result<(), Error> {
-        // A slow node may still hold the write, and apply it after the release. Once a retry has a reply, the cluster
-        // knows the idempotency key, and the late copy has no effect.
-        let retried = cleanup(call, RELEASE_TIMEOUT).send(write);
-        let timeout = if retried.is_ok() { RELEASE_TIMEOUT } else { LAST_RELEASE_TIMEOUT };
-        self.release(&mut cleanup(call, timeout))?;
-        if_condition_met(retried?.success())?;
-        Ok(())
     }
 
     /// Prepares the write that creates the key, on condition that the lock or a slot is free.
@@ -250,6 +239,23 @@ impl LockKey {
         request.silence_max = Some(self.ttl.max(SILENCE_MIN));
         request.prepare(call.host())
     }
+}
+
+/// Undoes a write that may have created `keys`, and gives up its place in a queue. If this fails, the keys expire.
+pub(crate) fn withdraw<'a>(
+    call: &mut Call<'_>,
+    write: &mut Prepared,
+    keys: impl IntoIterator<Item = &'a LockKey>,
+) -> Result<(), Error> {
+    // A slow node may still hold the write, and apply it after the release. Once a retry has a reply, the cluster
+    // knows the idempotency key, and the late copy has no effect.
+    let retried = cleanup(call, RELEASE_TIMEOUT).send(write);
+    let timeout = if retried.is_ok() { RELEASE_TIMEOUT } else { LAST_RELEASE_TIMEOUT };
+    for key in keys {
+        key.release(&mut cleanup(call, timeout))?;
+    }
+    if_condition_met(retried?.success())?;
+    Ok(())
 }
 
 /// Creates a `Call` with a short timeout, for the requests that clean up after `failed`. They are sent even if `failed`

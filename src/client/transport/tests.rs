@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::client::call::Client;
 use crate::client::error::{Error, ErrorKind, Refusal};
-use crate::client::fake_host::{FakeHost, Step};
+use crate::client::fake_host::{FakeHost, ScriptedReply};
 use crate::client::host::BootTime;
 use crate::client::transport::endpoint::Endpoint;
 use crate::client::transport::fake_node::{FakeNode, client_of, patient_client_of};
@@ -221,7 +221,7 @@ fn a_long_wait_is_split() {
         // On a real clock, the time for a new connection shortens a wait.
         let host = FakeHost::default();
         host.world().steps =
-            [unchanged, unchanged, 200, unchanged].map(|status| Step::reply(status, "")).into();
+            [unchanged, unchanged, 200, unchanged].map(|status| ScriptedReply::reply(status, "")).into();
         let mut client = host.client(&[]);
         for (deadline, status) in [(BootTime::NEVER, 200), (BootTime::default(), unchanged)] {
             let reply = client.call().poll(&Request::get("/x"), unchanged, deadline).expect("an answer");

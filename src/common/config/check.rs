@@ -25,7 +25,7 @@ use crate::common::limits::{
 };
 use crate::common::secrets::{Keyring, TokenHash};
 
-/// Largest `history_size`, in bytes. The history is kept in memory.
+/// Largest `history_size`, in bytes. The change buffer is kept in memory.
 pub const RECENT_CHANGES_BYTES_MAX: usize = 1 << 30;
 /// Smallest `memory_max`, in bytes.
 pub(crate) const MEMORY_BYTES_MIN: u64 = 16 << 20;
@@ -37,7 +37,7 @@ pub(crate) const CLUSTER_NAME_BYTES_MAX: usize = 64;
 pub const SNAPSHOT_LOG_BYTES_MAX: u64 = if cfg!(target_pointer_width = "32") { 512 << 20 } else { 64 << 30 };
 
 /// The text and path of a configuration file, for error messages.
-pub(super) struct Source<'a> {
+pub(super) struct ConfigText<'a> {
     pub(super) text: &'a str,
     pub(super) path: &'a Path,
     /// The message prefix that names the `[[node]]` table being checked.
@@ -92,7 +92,7 @@ impl Config {
     }
 }
 
-impl Source<'_> {
+impl ConfigText<'_> {
     /// Validates the parsed file.
     pub(super) fn config(&self, file: File) -> Result<Config, Mistake> {
         let mut trusts_network = false;
@@ -234,7 +234,7 @@ impl Source<'_> {
                 Some(identity) if check_identity(identity.get_ref()).is_ok() => identity.get_ref().clone(),
                 _ => format!("{} in the file", position + 1),
             };
-            let source = Source { node: format!("node {label}: "), ..*self };
+            let source = ConfigText { node: format!("node {label}: "), ..*self };
             let node = source.node(table, &tables[..position], &mut ports)?;
             nodes.push(node);
         }
@@ -353,7 +353,7 @@ impl Source<'_> {
         let idle = Rule::new("idle_timeout", TIME, CLIENT_TIMEOUT_MS_MIN, CLIENT_TIMEOUT_MS_MAX);
         let head = Rule::new("head_timeout", TIME, CLIENT_TIMEOUT_MS_MIN, CLIENT_TIMEOUT_MS_MAX);
         let stall = Rule::new("stall_timeout", TIME, CLIENT_TIMEOUT_MS_MIN, CLIENT_TIMEOUT_MS_MAX);
-        let history =
+        let recent_changes =
             Rule::new("history_size", SIZE, RECENT_CHANGES_BYTES_MIN as u64, RECENT_CHANGES_BYTES_MAX as u64);
         let memory = Rule::new("memory_max", SIZE, MEMORY_BYTES_MIN, MEMORY_BYTES_MAX);
 
@@ -368,7 +368,11 @@ impl Source<'_> {
             idle_timeout_ms: self.number(idle, &file.idle_timeout, default.idle_timeout_ms)?,
             head_timeout_ms: self.number(head, &file.head_timeout, default.head_timeout_ms)?,
             stall_timeout_ms: self.number(stall, &file.stall_timeout, default.stall_timeout_ms)?,
-            recent_changes_bytes: self.number(history, &file.history_size, default.recent_changes_bytes)?,
+            recent_changes_bytes: self.number(
+                recent_changes,
+                &file.history_size,
+                default.recent_changes_bytes,
+            )?,
             memory_bytes_max: match &file.memory_max {
                 Some(scalar) => Some(self.given_number(memory, scalar)?),
                 None => None,

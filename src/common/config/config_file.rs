@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::common::config::Config;
-use crate::common::config::check::Source;
+use crate::common::config::check::ConfigText;
 use crate::common::config::file::File;
 use crate::common::util::files::read_small;
 use crate::common::util::text::decode_lines;
@@ -29,7 +29,7 @@ impl Config {
     /// # Errors
     /// The text is not TOML, or a setting is invalid.
     pub fn parse(text: &str, path: &Path) -> Result<Config, String> {
-        let source = Source { text, path, node: String::new() };
+        let source = ConfigText { text, path, node: String::new() };
         let file: File = toml::from_str(text).map_err(|error| source.parse_error(&error))?;
         source.config(file).map_err(|mistake| source.describe(&mistake))
     }

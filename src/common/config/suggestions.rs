@@ -1,6 +1,6 @@
 //! Adds to the errors of the TOML parser what it cannot know: which setting was meant, and where it belongs.
 
-use super::check::Source;
+use super::check::ConfigText;
 use super::file::File;
 use super::path::QUOTES;
 
@@ -22,7 +22,7 @@ const SYNTAX: &str = "write NAME = VALUE, with quotes around text such as an add
 const INVISIBLE: &[char] =
     &['\u{a0}', '\u{ad}', '\u{200b}', '\u{200c}', '\u{200d}', '\u{200e}', '\u{2060}', '\u{feff}'];
 
-impl Source<'_> {
+impl ConfigText<'_> {
     /// A one-line message for a parse error, with the file's name and the line.
     pub(super) fn parse_error(&self, error: &toml::de::Error) -> String {
         let message = error.message().replace('\n', ", ");

@@ -48,3 +48,5 @@ pub(crate) const CONDITIONAL_RIGHTS_LEVEL: u16 = 5;
 pub const FAIR_HISTORY_LEVEL: u16 = 6;
 /// The level from which a stored token can have a quota and an end.
 pub const TOKEN_LIMITS_LEVEL: u16 = 6;
+/// The level from which the rejection of a write is a command of its own.
+pub(crate) const REJECT_LEVEL: u16 = 6;

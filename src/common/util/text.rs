@@ -1,9 +1,10 @@
 //! Decodes text files, and makes text safe for a terminal.
 //!
-//! A file is UTF-8, unless its byte-order mark says UTF-16. No encoding is guessed. The decoders are those of the
-//! standard library, because `encoding_rs` would link its tables for Chinese, Japanese and Korean.
+//! A file is UTF-8, unless its byte-order mark says UTF-16. No encoding is guessed.
 
 use std::borrow::Cow;
+
+use encoding_rs::{Encoding, UTF_8};
 
 /// Why the content of a file is not text that Keva reads. The message is meant to follow the file name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -52,9 +53,10 @@ impl TextError {
 /// # Errors
 /// The text has another encoding, or a zero byte.
 pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
-    let (text, defect) = decode_characters(bytes);
+    let (text, encoding, has_errors) = UTF_8.decode(bytes);
     check_zero_bytes(&text)?;
-    if let Some(defect) = defect {
+    if has_errors {
+        let defect = if encoding == UTF_8 { TextDefect::NotUtf8 } else { TextDefect::NotUtf16 };
         let (before, _) = text.split_once(char::REPLACEMENT_CHARACTER).unwrap_or_default();
         return Err(TextError::after(before, defect));
     }
@@ -73,13 +75,13 @@ pub(crate) fn decode_lines(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
 
 /// Like [`decode`], but invalid bytes become U+FFFD. This is for formats of ASCII, whose comments may have any encoding.
 pub(crate) fn decode_lossy(bytes: &[u8]) -> Cow<'_, str> {
-    let (text, _) = decode_characters(bytes);
+    let (text, ..) = UTF_8.decode(bytes);
     text
 }
 
 /// Whether the bytes begin with the byte-order mark of UTF-8 or UTF-16.
 pub(crate) fn has_byte_order_mark(bytes: &[u8]) -> bool {
-    matches!(bytes, [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..])
+    Encoding::for_bom(bytes).is_some()
 }
 
 /// Refuses a zero byte. No editor writes one, and many programs take it for the end of the text.
@@ -113,29 +115,6 @@ pub(crate) fn for_terminal(text: &str) -> String {
         }
     }
     shown
-}
-
-/// Decodes the bytes as their byte-order mark says. Invalid bytes become U+FFFD, and are reported as a defect.
-fn decode_characters(bytes: &[u8]) -> (Cow<'_, str>, Option<TextDefect>) {
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => match str::from_utf8(rest) {
-            Ok(text) => (text.into(), None),
-            Err(_) => (String::from_utf8_lossy(rest), Some(TextDefect::NotUtf8)),
-        },
-    }
-}
-
-/// Decodes UTF-16. `unit` reads a code unit in the text's byte order.
-fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> (Cow<'_, str>, Option<TextDefect>) {
-    let (pairs, odd_byte) = bytes.as_chunks();
-    let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-    match String::from_utf16(&units) {
-        Ok(text) if odd_byte.is_empty() => (text.into(), None),
-        Ok(text) => (format!("{text}\u{fffd}").into(), Some(TextDefect::NotUtf16)),
-        Err(_) => (String::from_utf16_lossy(&units).into(), Some(TextDefect::NotUtf16)),
-    }
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! A buffer of the recent changes to keys, in log order, for watches. `history_size` in keva.toml sets its size.
+//! The *change buffer*: the recent changes to keys, in log order, for watches. `history_size` in keva.toml sets its size.
 //!
 //! Each change has a sequence number, counted from 1 in each process. Sequence numbers are local to a node,
 //! while revisions are the same across the cluster. All changes of one entry have the same revision. The last

@@ -129,6 +129,7 @@ pub(super) fn command_grows(store: &Store, command: &Command) -> bool {
         | Command::Expire { .. }
         | Command::Tick
         | Command::Upgrade
+        | Command::Reject(_)
         | Command::ExpireLeases { .. }
         | Command::Leave { .. }
         | Command::DropWaiters { .. }
@@ -185,6 +186,7 @@ pub(super) fn memory_growth(store: &Store, command: &Command) -> u64 {
         | Command::Expire { .. }
         | Command::Tick
         | Command::Upgrade
+        | Command::Reject(_)
         | Command::ExpireLeases { .. }
         | Command::Leave { .. }
         | Command::DropWaiters { .. }

@@ -3,37 +3,23 @@
 //! A message would not do, because the write may also be in an earlier leader's log. So the leader appends a
 //! *placeholder* with the ID of the write. Once that is applied, the write can never take effect.
 //!
-//! A placeholder is a transaction that does nothing, which every release can apply. Its unused parts give the
-//! reason. Older nodes compare them, so they must not change. For a reason that it does not know, an origin
-//! answers that the write came too late.
+//! A placeholder is a [`Command::Reject`]. Below [`REJECT_LEVEL`], it is a transaction that does nothing, whose unused
+//! parts give the reason. Other nodes compare those parts, so they must not change. For a reason that it does not know,
+//! an origin answers that the write came too late.
 
-use crate::node::kv::command::{Command, Operation, Requirement, Transaction};
+use crate::common::limits::levels::REJECT_LEVEL;
+use crate::node::kv::command::{Command, Operation, Rejection, Requirement, Transaction};
 use crate::node::kv::outcome::{Applied, Refusal};
 use crate::node::kv::payload::Payload;
 use crate::node::replica::io::{NotApplied, Outcome};
 
-/// Why the leader has kept a write out of the log.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Rejection {
-    /// An earlier attempt has taken effect, and its outcome is no longer stored.
-    OutcomeDropped,
-    /// The cluster cannot use the write's format level.
-    Level {
-        /// The members that are too old, if that is the reason.
-        old_nodes: Vec<String>,
-    },
-    /// A voter has no memory for the write.
-    OutOfMemory,
-    /// The write would exceed the quota of its token.
-    OverQuota,
-    /// The client has used up its share of the memory for lock queues.
-    QueueFull,
-    /// The disk of the leader, or those of a majority, have no space for the write.
-    DiskFull,
-}
-
 impl Rejection {
-    pub(super) fn placeholder(&self) -> Command {
+    /// The command that the leader of a cluster at `level` logs in place of a rejected write.
+    pub(super) fn placeholder(self, level: u16) -> Command {
+        if level >= REJECT_LEVEL { Command::Reject(self) } else { self.as_transaction() }
+    }
+
+    fn as_transaction(&self) -> Command {
         let reading = |key: &str| Some(vec![Operation::Get { key: key.to_owned() }]);
         let mut conditions = Vec::new();
         let otherwise = match self {
@@ -50,11 +36,14 @@ impl Rejection {
         Command::Transaction(Transaction { conditions, then: Vec::new(), otherwise })
     }
 
-    /// Decodes the reason from a placeholder, the no-op transaction that the leader logs in place of a rejected write.
-    /// A client could send an identical transaction. So use the result only for a waiting write that this entry has
-    /// overtaken, and that can therefore never be applied.
+    /// The reason that a placeholder gives. A client could send an identical transaction. So use the result only for a
+    /// waiting write that this entry has overtaken, and that can therefore never be applied.
     fn from_placeholder(command: &Command) -> Option<Rejection> {
-        let Command::Transaction(transaction) = command else { return None };
+        let transaction = match command {
+            Command::Reject(rejection) => return Some(rejection.clone()),
+            Command::Transaction(transaction) => transaction,
+            _ => return None,
+        };
         let old_nodes = transaction.conditions.iter().map(|(name, _)| name.clone()).collect();
         let all = [
             Rejection::OutcomeDropped,
@@ -64,7 +53,7 @@ impl Rejection {
             Rejection::QueueFull,
             Rejection::DiskFull,
         ];
-        all.into_iter().find(|rejection| rejection.placeholder() == *command)
+        all.into_iter().find(|rejection| rejection.as_transaction() == *command)
     }
 
     /// The leader's reason for rejecting a waiting write, if the applied entry with `payload` gives one. `has_same_id`
@@ -97,7 +86,7 @@ mod tests {
     use crate::common::util::pack::pack;
 
     #[test]
-    fn placeholders_keep_their_bytes() {
+    fn placeholders_of_level_5_keep_their_bytes() {
         let level = Rejection::Level { old_nodes: vec!["host2".into()] };
         let samples: &[(Rejection, &[u8])] = &[
             (Rejection::OutcomeDropped, b"\x90\x90\x91\x81\xa3Get\x91\xa5retry"),
@@ -108,9 +97,26 @@ mod tests {
             (Rejection::DiskFull, b"\x90\x90\xc0"),
         ];
         for (rejection, fields) in samples {
-            let placeholder = rejection.placeholder();
+            let placeholder = rejection.clone().placeholder(REJECT_LEVEL - 1);
             assert_eq!(pack(&placeholder), [b"\x81\xabTransaction\x93", *fields].concat(), "{rejection:?}");
             assert_eq!(Rejection::from_placeholder(&placeholder).as_ref(), Some(rejection));
+        }
+    }
+
+    #[test]
+    fn placeholders_of_level_6_keep_their_bytes() {
+        let samples: [(Rejection, &[u8]); 6] = [
+            (Rejection::OutcomeDropped, b"\xaeOutcomeDropped"),
+            (Rejection::Level { old_nodes: Vec::new() }, b"\x81\xa5Level\x91\x90"),
+            (Rejection::OutOfMemory, b"\xabOutOfMemory"),
+            (Rejection::OverQuota, b"\xa9OverQuota"),
+            (Rejection::QueueFull, b"\xa9QueueFull"),
+            (Rejection::DiskFull, b"\xa8DiskFull"),
+        ];
+        for (rejection, reason) in samples {
+            let placeholder = rejection.clone().placeholder(REJECT_LEVEL);
+            assert_eq!(pack(&placeholder), [b"\x81\xa6Reject", reason].concat(), "{rejection:?}");
+            assert_eq!(Rejection::from_placeholder(&placeholder), Some(rejection));
         }
     }
 }

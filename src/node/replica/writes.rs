@@ -15,6 +15,7 @@ use crate::common::limits::{
 };
 use crate::common::util::numbered_queue::{NumberedQueue, QueueIndex};
 use crate::common::util::time::{LogicalTime, Millis};
+use crate::node::kv::command::Rejection;
 use crate::node::kv::command::Write;
 use crate::node::kv::payload::{
     HEADER_BYTES, Payload, PayloadError, id_of, idempotency_key_of, is_same_write, stamp_deadline,
@@ -25,7 +26,6 @@ use crate::node::raft::entry::Entries;
 use crate::node::raft::types::{Incarnation, Index, NodeId};
 use crate::node::replica::encoded_write::{EncodedWrite, PayloadBytes};
 use crate::node::replica::io::{NotApplied, Outcome, Reply, Ticket};
-use crate::node::replica::rejection::Rejection;
 use crate::node::replica::unapplied_work::UnappliedWork;
 use crate::node::replica::write_cache::WriteCache;
 

@@ -37,7 +37,7 @@ pub trait Outlets {
 ///
 /// In each turn, call [`Hub::follow`], [`Hub::remove`], [`Hub::drained`], [`Hub::take_barrier_request`] and
 /// [`Hub::finish_barrier`] as needed. After the committed entries are applied, call [`Hub::pump`] once, then
-/// [`Hub::take_wait_outcomes`]. The history and the store that are passed in must be at the same revision.
+/// [`Hub::take_wait_outcomes`]. The change buffer and the store that are passed in must be at the same revision.
 #[derive(Debug)]
 pub struct Hub {
     pub(super) watchers: FxHashMap<Ticket, Watcher>,
@@ -56,7 +56,7 @@ pub struct Hub {
     pub(super) recipients: Vec<Ticket>,
     /// All changes up to this revision are dispatched.
     pub revision: Index,
-    /// The last gap in the history that was handled.
+    /// The last gap in the change buffer that was handled.
     last_gap: Index,
     pub(super) shared: SharedEvents,
     outcomes: Vec<(Ticket, WaitOutcome)>,
@@ -119,7 +119,7 @@ impl Hub {
 
     /// Adds a watcher.
     ///
-    /// A stream sends all changes after the given revision. If those are not in the history, or the revision
+    /// A stream sends all changes after the given revision. If those are not in the change buffer, or the revision
     /// is 0, it sends a dump of all keys first. A stream with stale consistency continues even if this node
     /// may be out of date.
     ///
@@ -141,7 +141,7 @@ impl Hub {
         self.notice_gap(recent_changes, store);
         assert!(subscription.since <= Some(store.applied_index()), "a watcher starts at an applied revision");
 
-        // `None`: the history no longer has all the changes that the watcher needs.
+        // `None`: the change buffer no longer has all the changes that the watcher needs.
         let number = match subscription.since {
             Some(since) if recent_changes.has_gap(since, &subscription.range) => None,
             Some(since) => recent_changes.number_after(since),
@@ -151,7 +151,7 @@ impl Hub {
         let wants_all_keys = subscription.since == Some(Index(0));
         let can_resume = number.is_some() && !wants_all_keys;
         let needs_dump = is_stream && !can_resume;
-        // For a long poll, `catch_up` detects that change 0 is no longer in the history.
+        // For a long poll, `catch_up` detects that change 0 is no longer in the change buffer.
         let behind = if needs_dump { recent_changes.next_number() } else { number.unwrap_or(0) };
         let since = subscription.since.or(Some(store.applied_index()));
 
@@ -299,15 +299,15 @@ impl Hub {
         self.outcomes.push((id, outcome));
     }
 
-    /// Skips all changes that are in the history now.
+    /// Skips all changes that are in the change buffer now.
     pub(super) fn skip_to_end(&mut self, recent_changes: &RecentChanges) {
         self.next = recent_changes.next_number();
         self.recipients.clear();
     }
 
-    /// Detects changes that are missing from the history and were never sent to watchers, and restarts the watchers
+    /// Detects changes that are missing from the change buffer and were never sent to watchers, and restarts the watchers
     /// that may be affected. All watchers are restarted if a snapshot was installed, or if more changes were applied
-    /// at once than the history holds.
+    /// at once than the change buffer holds.
     fn notice_gap(&mut self, recent_changes: &RecentChanges, store: &Store) {
         let misses_all = recent_changes.floor() > self.revision;
         if misses_all {

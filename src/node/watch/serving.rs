@@ -155,7 +155,7 @@ impl Hub {
         }
     }
 
-    /// Sends the next changes from the history to a lagging watcher.
+    /// Sends the next changes from the change buffer to a lagging watcher.
     fn catch_up(&mut self, turn: &mut Turn<'_>, id: Ticket) -> Slice {
         let Some(first) = self.watchers[&id].behind else { return Slice::Done };
         if first < turn.recent_changes.first_number() {
@@ -166,7 +166,8 @@ impl Hub {
         let slice_end = first.saturating_add(WATCH_CHANGES_PER_SLICE_MAX as u64);
         let end = slice_end.min(self.next);
         for number in first..end {
-            let change = turn.recent_changes.get(number).expect("the history does not shrink during a turn");
+            let change =
+                turn.recent_changes.get(number).expect("the change buffer does not shrink during a turn");
             turn.spend(0);
             let offered = self.offer(turn, id, number, change);
             if offered != Slice::Done {
@@ -189,7 +190,7 @@ impl Hub {
         }
     }
 
-    /// Ends a watcher that lags so far that its next change is no longer in the history.
+    /// Ends a watcher that lags so far that its next change is no longer in the change buffer.
     fn give_up(&mut self, turn: &mut Turn<'_>, id: Ticket) {
         match self.watchers[&id].subscription.kind {
             WatchKind::Wait(_) => self.finish(id, WaitOutcome::Unknown),

@@ -32,7 +32,7 @@ pub enum WaitOutcome {
     News(Change),
     /// The awaited write was a renewal.
     Renewed,
-    /// The change may have happened, but the history no longer covers it. The caller must read the store
+    /// The change may have happened, but the change buffer no longer covers it. The caller must read the store
     /// again.
     Unknown,
     /// The wait timed out.
@@ -122,7 +122,7 @@ pub struct Subscriber {
     pub(crate) is_event_source: bool,
 }
 
-/// The progress of a dump: all keys, sent to a watcher whose changes are not in the history.
+/// The progress of a dump: all keys, sent to a watcher whose changes are not in the change buffer.
 ///
 /// Keys are sent in order, a few at a time, always from the store at the dispatched revision. A change to a
 /// key that was already sent becomes an event. A change to a later key does not, because that key is sent
@@ -171,7 +171,7 @@ impl Watcher {
         if self.subscriber.is_event_source { prepend_id(revision, &event) } else { event }
     }
 
-    /// Whether something is still to be sent: changes from the history, a dump or a bookmark.
+    /// Whether something is still to be sent: changes from the change buffer, a dump or a bookmark.
     pub(super) fn has_pending_work(&self) -> bool {
         self.behind.is_some() || self.dump.is_some() || self.owes_bookmark
     }
@@ -203,7 +203,7 @@ impl Watcher {
     }
 
     /// Whether the change is in the watched range. An erased change never matches. No watcher misses it, because the
-    /// history then records a gap, which restarts the affected watchers.
+    /// change buffer then records a gap, which restarts the affected watchers.
     fn follows(&self, change: &Change) -> bool {
         change.kind != ChangeKind::Erased && self.subscription.range.contains(&change.key)
     }

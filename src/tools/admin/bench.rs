@@ -120,7 +120,7 @@ impl Bench {
             Err(failure) => Err(failure),
         };
         if let Err(failure) = &measured
-            && *failure != Failure::output_closed()
+            && *failure != Failure::Done
         {
             // No node replies. Any keys that were written will expire.
             return Err(failure.clone());

@@ -134,7 +134,7 @@ impl PendingFile {
         };
 
         if let Err(error) = moved {
-            let reason = Failure::cannot_write(&self.name, &error.cause).reason;
+            let reason = Failure::cannot_write(&self.name, &error.cause).to_string();
             return Err(self.keep(&reason));
         }
         Ok(())

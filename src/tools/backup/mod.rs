@@ -320,7 +320,7 @@ fn keep_if_complete(
 fn temp_failure(temp: &Path, error: &io::Error) -> Failure {
     let mut failure = Failure::cannot_write(temp, error);
     if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
-        failure.reason += "; older backups are unchanged. Make space for one more backup";
+        failure.append("; older backups are unchanged. Make space for one more backup");
     }
     failure
 }
@@ -334,9 +334,9 @@ fn put_in_place(file: &File, temp: &Path, path: &Path) -> Result<(), Failure> {
         }
 
         if error.is_target_touched {
-            failure.reason += &format!("; the complete backup is in {}: move it yourself", temp.display());
+            failure.append(&format!("; the complete backup is in {}: move it yourself", temp.display()));
         } else {
-            failure.reason += "; older backups are unchanged";
+            failure.append("; older backups are unchanged");
             let _ = fs::remove_file(temp);
         }
         return Err(failure);

@@ -13,7 +13,7 @@ use crate::client::transaction::Condition;
 use crate::client::{Client, Error, Refusal};
 use crate::tools::bulk::marks::Marker;
 use crate::tools::bulk::pipeline::{Batch, run_batches};
-use crate::tools::bulk::plan::{Plan, Step};
+use crate::tools::bulk::plan::{Plan, PlanStep};
 use crate::tools::failure::Failure;
 use crate::tools::terminal::progress::ProgressMeter;
 use crate::tools::terminal::table::quoted;
@@ -71,7 +71,7 @@ struct FailedBatch {
     bytes: usize,
 }
 
-fn conditional_write(step: &Step<'_>) -> Write {
+fn conditional_write(step: &PlanStep<'_>) -> Write {
     Write { operation: step.operation(), condition: Some(step.found), lock: step.lock.clone() }
 }
 
@@ -258,7 +258,7 @@ impl Progress {
         let is_divisible =
             |failed: &mut FailedBatch| failed.error.is_too_large() && failed.positions.len() > 1;
         let smallest = self.errors.extract_if(.., is_divisible).map(|failed| failed.bytes).min();
-        smallest.filter(|_| self.errors.is_empty())
+        if self.errors.is_empty() { smallest } else { None }
     }
 
     /// The revision of the last transaction, if all are known.
@@ -279,7 +279,7 @@ impl Progress {
     /// Fails if a batch has failed, and says why.
     pub(super) fn check(&self, client: &mut Client, plan: &Plan<'_>, marker: &Marker) -> Result<(), Failure> {
         let Some(FailedBatch { error, positions, .. }) = self.errors.first() else { return Ok(()) };
-        let steps: Vec<&Step<'_>> = positions.iter().map(|at| &plan.steps[*at]).collect();
+        let steps: Vec<&PlanStep<'_>> = positions.iter().map(|at| &plan.steps[*at]).collect();
         let failure = if error.is_too_large() {
             Failure::not_served(too_large(&steps[0].key))
         } else if self.has_conflict() {
@@ -296,7 +296,7 @@ impl Progress {
 /// Finds a key that is no longer as the plan has found it.
 fn first_changed_key<'a>(
     client: &mut Client,
-    mut steps: Vec<&'a Step<'_>>,
+    mut steps: Vec<&'a PlanStep<'_>>,
 ) -> Result<Option<&'a str>, Failure> {
     steps.sort_by_key(|step| &step.key);
     let keys: Vec<&str> = steps.iter().map(|step| &*step.key).collect();

@@ -16,7 +16,7 @@ use crate::tools::bulk::batches::{Batches, Interruption, Progress};
 use crate::tools::bulk::existing::{ExistingKeys, Reach, Wanted};
 use crate::tools::bulk::guard;
 use crate::tools::bulk::marks::{Claim, Marker};
-use crate::tools::bulk::plan::{Plan, Planner, Step};
+use crate::tools::bulk::plan::{Plan, PlanStep, Planner};
 use crate::tools::failure::Failure;
 
 /// The maximum number of plans of one command. A conflict means that another write has succeeded, so about this many
@@ -284,7 +284,7 @@ fn changes_of(plan: &Plan<'_>) -> Vec<(String, Condition)> {
 fn operations_if_few(plan: &Plan<'_>) -> Option<Vec<Operation>> {
     let mut operations = Vec::new();
     let mut size = Size::default();
-    for operation in plan.changes().map(Step::operation) {
+    for operation in plan.changes().map(PlanStep::operation) {
         size = size + Size::of(&operation);
         if !size.fits_one_transaction() {
             return None;

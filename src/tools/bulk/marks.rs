@@ -329,10 +329,10 @@ impl Marker {
     /// Adds to the failure of a half-done change what its mark means.
     pub(super) fn explain(&self, mut failure: Failure) -> Failure {
         if let Some(fence) = self.fence() {
-            failure.reason += &format!(
+            failure.append(&format!(
                 "; until a change of {} is complete, its readers keep their last state",
                 quoted(&fence.key)
-            );
+            ));
         }
         failure
     }

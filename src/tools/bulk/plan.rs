@@ -42,7 +42,7 @@ impl Decision {
 
 /// The decision about one key, and what it relies on.
 #[derive(Debug)]
-pub(crate) struct Step<'a> {
+pub(crate) struct PlanStep<'a> {
     pub(crate) key: Cow<'a, str>,
     /// `None` if the key is to be deleted.
     pub(crate) wanted: Option<&'a Wanted<'a>>,
@@ -53,7 +53,7 @@ pub(crate) struct Step<'a> {
     pub(super) lock: Option<String>,
 }
 
-impl Step<'_> {
+impl PlanStep<'_> {
     pub(super) fn operation(&self) -> Operation {
         match self.wanted {
             Some(wanted) => Operation::put(wanted.key, wanted.value, wanted.content_type, wanted.ttl),
@@ -70,7 +70,7 @@ impl Step<'_> {
 /// The decisions about all keys.
 pub struct Plan<'a> {
     /// One step for each wanted key in their order, and then one for each key to delete.
-    pub(crate) steps: Vec<Step<'a>>,
+    pub(crate) steps: Vec<PlanStep<'a>>,
     pub(crate) existing: ExistingKeys,
     /// The keys that are or could be the marks of its folders. A batch of a restore has none.
     pub(super) folders: FolderKeys,
@@ -82,12 +82,12 @@ pub struct Plan<'a> {
 
 impl<'a> Plan<'a> {
     /// The steps that write or delete a key.
-    pub(crate) fn changes(&self) -> impl Iterator<Item = &Step<'a>> {
+    pub(crate) fn changes(&self) -> impl Iterator<Item = &PlanStep<'a>> {
         self.steps.iter().filter(|step| step.decision.is_change())
     }
 
     /// The lines that the key of a step would lose and gain, if the plan was made for [`Mode::Diff`].
-    pub(crate) fn diff(&self, step: &Step<'_>) -> String {
+    pub(crate) fn diff(&self, step: &PlanStep<'_>) -> String {
         let existing = self.existing.keys.get(&*step.key);
         if existing.is_some_and(|existing| existing.has_wanted_value) {
             return String::from(
@@ -106,7 +106,7 @@ impl<'a> Plan<'a> {
 
     /// About how many bytes the history needs for the changes.
     pub(super) fn history_bytes(&self) -> u64 {
-        let old_bytes = |step: &Step<'_>| self.existing.keys.get(&*step.key).map_or(0, |old| old.size);
+        let old_bytes = |step: &PlanStep<'_>| self.existing.keys.get(&*step.key).map_or(0, |old| old.size);
         self.changes().map(|step| VERSION_OVERHEAD_BYTES + 2 * step.key.len() as u64 + old_bytes(step)).sum()
     }
 
@@ -178,7 +178,13 @@ impl Planner<'_> {
             let existing = existing.keys.get(wanted.key);
             let found = existing.map_or(Condition::Absent, |existing| Condition::Revision(existing.revision));
             let decision = self.decide_write(wanted, existing);
-            steps.push(Step { key: wanted.key.into(), wanted: Some(wanted), decision, found, lock: None });
+            steps.push(PlanStep {
+                key: wanted.key.into(),
+                wanted: Some(wanted),
+                decision,
+                found,
+                lock: None,
+            });
         }
         if matches!(reach, Reach::FolderWithDeletion(_) | Reach::NamedKeys { .. }) {
             let deletions = self.deletions(wanted, &existing, reach);
@@ -207,12 +213,17 @@ impl Planner<'_> {
     }
 
     /// The steps for the existing keys that are not wanted, and for the named ones that are gone already.
-    fn deletions<'a>(self, wanted: &[Wanted<'_>], found: &ExistingKeys, reach: Reach<'_>) -> Vec<Step<'a>> {
+    fn deletions<'a>(
+        self,
+        wanted: &[Wanted<'_>],
+        found: &ExistingKeys,
+        reach: Reach<'_>,
+    ) -> Vec<PlanStep<'a>> {
         let wanted_keys: BTreeSet<&str> = wanted.iter().map(|wanted| wanted.key).collect();
         let mut steps = Vec::new();
         for (key, existing) in &found.keys {
             if !wanted_keys.contains(key.as_str()) && reach.deletes(key) {
-                steps.push(Step {
+                steps.push(PlanStep {
                     key: key.clone().into(),
                     wanted: None,
                     decision: self.decide_deletion(key, existing),
@@ -224,7 +235,7 @@ impl Planner<'_> {
         for key in reach.unwanted() {
             if !found.keys.contains_key(*key) && !found.marks.contains_key(*key) {
                 let key = key.to_string().into();
-                steps.push(Step {
+                steps.push(PlanStep {
                     key,
                     wanted: None,
                     decision: Decision::Equal,

@@ -11,7 +11,7 @@ use crate::client::history::Scope;
 use crate::tools::bulk::commit::{Committed, Ending, Span};
 use crate::tools::bulk::in_use::Skip;
 use crate::tools::bulk::origin::Origin;
-use crate::tools::bulk::plan::{Decision, Plan, Planner, Step};
+use crate::tools::bulk::plan::{Decision, Plan, PlanStep, Planner};
 use crate::tools::bulk::task::{Mode, Task};
 use crate::tools::failure::Failure;
 use crate::tools::next_command;
@@ -38,7 +38,7 @@ pub(super) struct KeyReport {
 }
 
 impl KeyReport {
-    pub(super) fn without_diff(step: &Step<'_>, planner: Planner<'_>) -> KeyReport {
+    pub(super) fn without_diff(step: &PlanStep<'_>, planner: Planner<'_>) -> KeyReport {
         KeyReport {
             key: step.key.to_string(),
             decision: step.decision.clone(),
@@ -49,7 +49,7 @@ impl KeyReport {
         }
     }
 
-    pub(super) fn of(step: &Step<'_>, plan: &Plan<'_>, planner: Planner<'_>) -> KeyReport {
+    pub(super) fn of(step: &PlanStep<'_>, plan: &Plan<'_>, planner: Planner<'_>) -> KeyReport {
         let mut report = KeyReport::without_diff(step, planner);
         if planner.mode == Mode::Diff && step.decision.is_change() {
             report.diff = plan.diff(step);
@@ -167,8 +167,11 @@ impl Report {
                     report.count(&KeyReport::without_diff(&plan.steps[*position], planner));
                 }
                 report.warn_of_totals();
-                failure.reason +=
-                    &format!("; {} of {} changes were written", written.len(), plan.changes().count());
+                failure.append(&format!(
+                    "; {} of {} changes were written",
+                    written.len(),
+                    plan.changes().count()
+                ));
                 return Err(planner.task.interrupted_by(&failure));
             }
         };

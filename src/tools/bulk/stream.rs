@@ -14,7 +14,7 @@ use crate::tools::bulk::existing::{ExistingKeys, Reach, Wanted};
 use crate::tools::bulk::in_use::Skip;
 use crate::tools::bulk::marks::{Claim, FolderKeys, Marker, rival_change};
 use crate::tools::bulk::pipeline::{Batch, run_batches};
-use crate::tools::bulk::plan::{Decision, Planner, Step};
+use crate::tools::bulk::plan::{Decision, PlanStep, Planner};
 use crate::tools::bulk::report::{KeyReport, Report};
 use crate::tools::bulk::usage::Usage;
 use crate::tools::duration;
@@ -195,7 +195,7 @@ fn last_of_each_key(mut lines: Vec<Operation>) -> Vec<Operation> {
 
 /// The condition for writing this key: none, or that it is still absent. Another client may have created the key since
 /// the plan, for example by taking a lock.
-fn condition(planner: Planner<'_>, step: &Step<'_>) -> Option<Condition> {
+fn condition(planner: Planner<'_>, step: &PlanStep<'_>) -> Option<Condition> {
     let wanted = step.wanted?;
     let may_be_new_lock =
         planner.in_use.is_some() && wanted.ttl.is_some() && step.decision == Decision::Create;
@@ -231,7 +231,7 @@ mod tests {
         let planner = Planner { task, mode: Mode::Write, prefix: "", in_use: None };
         for (key, expected) in [("a", None), ("_services/backup/nightly", Some(Condition::Absent))] {
             let wanted = Wanted { key, value: b"26h", content_type: None, ttl: None };
-            let step = Step {
+            let step = PlanStep {
                 key: key.into(),
                 wanted: Some(&wanted),
                 decision: Decision::Create,

@@ -151,7 +151,8 @@ fn typed_options(typed: &[OsString]) -> Option<ArgMatches> {
     };
     let all = program.try_get_matches_from_mut(complete_words).ok()?;
 
-    let (mut command, mut matches) = (&program, &all);
+    let mut command = &program;
+    let mut matches = &all;
     while let Some((name, inner)) = matches.subcommand() {
         command = command.find_subcommand(name)?;
         matches = inner;

@@ -39,7 +39,7 @@ pub(super) fn parser_exit(error: &clap::Error, words: &[OsString], parser: &clap
     if !is_mistake && asks_for_help(words) {
         // The reader may have closed the pipe already, as in `keva --help | head -1`.
         let _ = error.print();
-        return Failure::output_closed();
+        return Failure::Done;
     }
 
     let first_word = words.get(1).and_then(|word| word.to_str()).unwrap_or_default();

@@ -61,7 +61,7 @@ pub(super) struct Delivery<'a, T> {
     go_back_warnings: Warnings,
     /// The last delivery has failed, so the target is out of date.
     pub(super) has_failed: bool,
-    periodic_check: PeriodicCheck<'a>,
+    periodic_check: PeriodicCheck,
 }
 
 impl<'a, T: Target> Delivery<'a, T> {

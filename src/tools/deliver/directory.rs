@@ -379,8 +379,10 @@ impl Directory {
     fn saving_failure(&self, path: &Path, error: &io::Error) -> Failure {
         let mut failure = self.failure("save the old content of", path, error);
         if error.kind() == ErrorKind::CrossesDevices {
-            failure.reason += "; use a separate keva pull for a mounted folder, or pull once without \
-                               --validate and --check";
+            failure.append(
+                "; use a separate keva pull for a mounted folder, or pull once without \
+                               --validate and --check",
+            );
         }
         failure
     }

@@ -66,7 +66,7 @@ mod tests {
 
     fn check(keys: &[&str]) -> Result<(), String> {
         let entries = Vec::from_iter(keys.iter().map(|key| Entry::below_app(key, b"v")));
-        check_names(&entries).map_err(|failure| failure.reason)
+        check_names(&entries).map_err(|failure| failure.to_string())
     }
 
     #[test]

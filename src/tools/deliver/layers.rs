@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::client::watch::KeySet;
-use crate::tools::deliver::prefix::{Entry, Prefix, Source};
+use crate::tools::deliver::prefix::{Entry, FollowedKeys, Prefix};
 use crate::tools::deliver::rules::Rollout;
 use crate::tools::failure::Failure;
 
@@ -27,8 +27,8 @@ impl<'a> Layers<'a> {
         self.iter().map(|prefix| prefix.0.clone()).collect()
     }
 
-    pub(super) fn source(self, has_rollout: bool) -> Source<'a> {
-        Source { prefix: &self.top.0, bases: self.bases, may_be_empty: self.may_be_empty, has_rollout }
+    pub(super) fn source(self, has_rollout: bool) -> FollowedKeys<'a> {
+        FollowedKeys { prefix: &self.top.0, bases: self.bases, may_be_empty: self.may_be_empty, has_rollout }
     }
 
     /// The rollout of the only layer. A rollout belongs to one prefix, so it could not hold back the change of a base.

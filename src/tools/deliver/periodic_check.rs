@@ -8,7 +8,8 @@ use crate::common::os::launch::Stream;
 use crate::tools::deliver::target::Target;
 use crate::tools::deliver::trial_options::TrialOptions;
 use crate::tools::process::boot_time::BootTime;
-use crate::tools::process::script::{Run, RunFailure, RunSeries};
+use crate::tools::process::health::{CheckOutcome, Health};
+use crate::tools::process::script::{RepeatedCheck, RunFailure};
 use crate::tools::reporting::is_reporting;
 use crate::tools::terminal::output::{NonBlockingWarnings, warn};
 
@@ -17,97 +18,55 @@ const INTERVAL: Duration = Duration::from_secs(60);
 /// The failures in a row that make the host sick. A single one may be a restart of the server.
 const SICK_AFTER_FAILURES: u32 = 2;
 
-/// Decides when the next run is due, and whether the host is sick. It reads no clock.
-struct CheckSchedule {
-    due_at: BootTime,
-    /// The failures since the last success.
-    failures: u32,
+/// Runs the check whenever its [`Health`] says that a run is due.
+pub(super) struct PeriodicCheck {
+    /// `None` without `--check` or without `--service`.
+    runs: Option<RepeatedCheck>,
+    health: Health,
 }
 
-impl CheckSchedule {
-    fn healthy(now: BootTime) -> CheckSchedule {
-        CheckSchedule { due_at: now + INTERVAL, failures: 0 }
-    }
-
-    fn postpone(&mut self, now: BootTime) {
-        self.due_at = now + INTERVAL;
-    }
-
-    /// Records a failed check, and schedules the next. Returns whether this failure has made the host sick.
-    fn on_failure(&mut self, now: BootTime) -> bool {
-        self.postpone(now);
-        self.failures = self.failures.saturating_add(1);
-        self.failures == SICK_AFTER_FAILURES
-    }
-
-    fn is_sick(&self) -> bool {
-        self.failures >= SICK_AFTER_FAILURES
-    }
-}
-
-/// Runs the check whenever its [`CheckSchedule`] says so, one run at a time.
-pub(super) struct PeriodicCheck<'a> {
-    /// The shell command. `None` without `--check` or without `--service`.
-    script: Option<&'a str>,
-    timeout: Duration,
-    schedule: CheckSchedule,
-    series: RunSeries,
-    run: Option<Run>,
-}
-
-impl<'a> PeriodicCheck<'a> {
-    pub(super) fn new(options: &'a TrialOptions) -> PeriodicCheck<'a> {
+impl PeriodicCheck {
+    pub(super) fn new(options: &TrialOptions) -> PeriodicCheck {
+        let script = if is_reporting() { options.check.clone() } else { None };
         PeriodicCheck {
-            script: if is_reporting() { options.check.as_deref() } else { None },
-            timeout: options.check_timeout,
-            schedule: CheckSchedule::healthy(BootTime::now()),
-            series: RunSeries::default(),
-            run: None,
+            runs: script.map(|script| RepeatedCheck::new(script, options.check_timeout)),
+            health: healthy_since(BootTime::now()),
         }
     }
 
     pub(super) fn is_sick(&self) -> bool {
-        self.schedule.is_sick()
+        self.health.is_sick()
     }
 
     /// When [`PeriodicCheck::advance`] has something to do, unless the run exits before.
     pub(super) fn due_at(&self) -> BootTime {
-        match &self.run {
-            // Another wait may have taken the wake-up for its exit.
-            Some(run) if run.result().is_some() => BootTime::now(),
-            Some(run) => run.deadline(),
-            None if self.script.is_some() => self.schedule.due_at,
-            None => BootTime::NEVER,
-        }
+        self.runs.as_ref().map_or(BootTime::NEVER, |runs| runs.due_at(&self.health))
     }
 
     /// Takes the result of a run, or starts one that is due.
     pub(super) fn advance(&mut self, target: &impl Target) {
-        let Some(script) = self.script else { return };
+        let Some(runs) = &mut self.runs else { return };
         if !target.is_steady() {
-            self.cancel();
-            self.schedule.postpone(BootTime::now());
-        } else if let Some(result) = self.run.as_ref().and_then(Run::result) {
-            self.run = None;
-            match result {
-                Ok(()) => self.on_success(),
-                Err(failure) => self.on_failure(&failure),
-            }
-        } else if self.run.is_none() && self.schedule.due_at.has_passed() {
-            // Its output would fill the log.
-            let started = self.series.start(script, self.timeout, |process| {
-                process.envs(target.variables()).stdout(Stream::Null).stderr(Stream::Null)
-            });
-            match started {
-                Ok(run) => self.run = Some(run),
-                Err(failure) => self.on_failure(&failure),
-            }
+            runs.cancel();
+            self.health.postpone(BootTime::now());
+            return;
+        }
+        // Its output would fill the log.
+        let result = runs.advance(&self.health, |process| {
+            process.envs(target.variables()).stdout(Stream::Null).stderr(Stream::Null)
+        });
+        match result {
+            Some(Ok(())) => self.on_success(),
+            Some(Err(failure)) => self.on_failure(&failure),
+            None => {}
         }
     }
 
     /// Kills the current run, which does not count. The check stays due.
     pub(super) fn cancel(&mut self) {
-        self.run = None;
+        if let Some(runs) = &mut self.runs {
+            runs.cancel();
+        }
     }
 
     /// Records that the check has succeeded, here or in a trial.
@@ -115,25 +74,32 @@ impl<'a> PeriodicCheck<'a> {
         if self.is_sick() {
             warn_without_waiting("--check succeeds again");
         }
-        self.series.on_success();
-        self.schedule = CheckSchedule::healthy(BootTime::now());
+        self.health.on_success(BootTime::now());
     }
 
     /// Records that the check has failed for all of `--check-start`. The host is sick at once, so that a restart of the
     /// wrapper does not make a dead server look well.
     pub(super) fn on_failed_start(&mut self) {
-        if self.script.is_some() {
-            self.schedule.failures = SICK_AFTER_FAILURES;
+        if self.runs.is_some() {
+            self.health.fall_sick();
         }
     }
 
     fn on_failure(&mut self, failure: &RunFailure) {
-        if self.schedule.on_failure(BootTime::now()) {
+        if self.health.on_failure(BootTime::now()) == CheckOutcome::Sick {
             warn_without_waiting(&format!(
                 "--check {failure}, so this host is reported as sick; run the check by hand to see its output"
             ));
         }
     }
+}
+
+/// The health of a host whose check has just succeeded.
+fn healthy_since(now: BootTime) -> Health {
+    let mut health = Health::new(INTERVAL, SICK_AFTER_FAILURES, now);
+    health.keep_interval();
+    health.on_success(now);
+    health
 }
 
 /// Warns, but does not let a stalled log delay the next change.
@@ -148,13 +114,13 @@ mod tests {
 
     #[test]
     fn the_check_is_due_each_minute_and_its_second_failure_makes_the_host_sick() {
-        let mut schedule = CheckSchedule::healthy(BootTime::default());
+        let mut health = healthy_since(BootTime::default());
         for (second, has_become_sick, is_sick) in [(60, false, false), (120, true, true), (180, false, true)]
         {
             let now = BootTime(Duration::from_secs(second));
-            assert_eq!(schedule.due_at, now);
-            assert_eq!(schedule.on_failure(now), has_become_sick, "at {second} s");
-            assert_eq!(schedule.is_sick(), is_sick, "at {second} s");
+            assert_eq!(health.due_at(), now);
+            assert_eq!(health.on_failure(now) == CheckOutcome::Sick, has_become_sick, "at {second} s");
+            assert_eq!(health.is_sick(), is_sick, "at {second} s");
         }
     }
 }

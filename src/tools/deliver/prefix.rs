@@ -10,7 +10,7 @@ use crate::tools::terminal::table::quoted;
 pub(crate) struct Prefix(pub(crate) String);
 
 /// The keys that `keva pull` or `keva env` follows.
-pub(in crate::tools) struct Source<'a> {
+pub(in crate::tools) struct FollowedKeys<'a> {
     /// The prefix of those keys, with its final slash.
     pub(in crate::tools) prefix: &'a str,
     /// The prefixes of the earlier layers.

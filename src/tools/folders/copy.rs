@@ -104,7 +104,8 @@ impl CopyKeys {
 
     fn check_names(&self) -> Result<(), Failure> {
         check_two_names(&self.source, &self.target)?;
-        let (source, target) = (quoted(&self.source), quoted(&self.target));
+        let source = quoted(&self.source);
+        let target = quoted(&self.target);
         if !self.is_folder() && (self.delete || !self.exclude.is_empty()) {
             return Err(Failure::usage(
                 "--delete and --exclude are for folders; end both names with a slash",

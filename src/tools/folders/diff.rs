@@ -124,7 +124,7 @@ impl Diff {
             return Ok(());
         }
         match print(differences.as_bytes()) {
-            Err(failure) if failure != Failure::output_closed() => Err(failure),
+            Err(failure) if failure != Failure::Done => Err(failure),
             _ => Err(Failure::silent_no()),
         }
     }

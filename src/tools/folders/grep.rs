@@ -103,8 +103,8 @@ impl Matches<'_> {
 }
 
 impl Format for Matches<'_> {
-    fn key(&mut self, listed: &ListedKey, json: &str, out: &mut Vec<u8>) {
-        match StoredKey::decode(listed, json) {
+    fn key(&mut self, _: &ListedKey, json: &str, out: &mut Vec<u8>) {
+        match StoredKey::parse(json) {
             Ok(stored) => {
                 let lines = self.lines_of(&stored);
                 self.has_match |= !lines.is_empty();

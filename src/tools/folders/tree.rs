@@ -65,11 +65,12 @@ impl Tree {
 }
 
 impl ListingSink for Rows<'_> {
+    type Line = ListedKey;
     type Error = Error;
 
     fn begin(&mut self, _: u64) {}
 
-    fn key(&mut self, listed: &ListedKey, _: &str) {
+    fn key(&mut self, listed: ListedKey, _: &str) {
         self.keys += 1;
         let names = listed.key[self.top.len()..].split_inclusive('/');
         for (level, name) in names.enumerate() {

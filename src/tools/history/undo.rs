@@ -17,7 +17,7 @@ use crate::tools::failure::Failure;
 use crate::tools::history::changes::{nothing_found, scope_of, warn_of_dropped};
 use crate::tools::history::moment::Moment;
 use crate::tools::history::rewind::{self, Target};
-use crate::tools::history::undo_plan::{Merged, Selection, Step, StepState, old_value};
+use crate::tools::history::undo_plan::{Merged, Selection, StepState, UndoStep, old_value};
 use crate::tools::history::undo_report::{Counts, WAS_HELD, describe, explain};
 use crate::tools::history::{large_change, last_change, undo_file};
 use crate::tools::mistakes::force::Force;
@@ -145,7 +145,7 @@ impl Undo {
         &self,
         client: &mut Client,
         selection: &Selection,
-        steps: &[Step<'_>],
+        steps: &[UndoStep<'_>],
         plan: &Plan<'_>,
     ) -> Result<Vec<String>, Failure> {
         let mut suspicions = Vec::new();
@@ -170,7 +170,7 @@ impl Undo {
             ));
         }
         // The end of a mark changes what readers get, even if no key is written.
-        if steps.iter().any(Step::is_pending) || plan.has_marks() {
+        if steps.iter().any(UndoStep::is_pending) || plan.has_marks() {
             suspicions.extend(missing_values(selection, steps));
             suspicions.extend(plan.hidden_lock.as_deref().map(|lock| {
                 format!(
@@ -205,7 +205,7 @@ impl Undo {
 
     /// Notes for a user who has given a key but no revision: the write to undo has changed nothing, was itself an undo,
     /// or has changed other keys too.
-    fn remarks(&self, client: &mut Client, step: &Step<'_>) -> Result<String, Failure> {
+    fn remarks(&self, client: &mut Client, step: &UndoStep<'_>) -> Result<String, Failure> {
         let mut remarks = String::new();
         if self.rev.is_some() {
             return Ok(remarks);
@@ -258,7 +258,7 @@ fn leave_out_marks(client: &mut Client, selection: &mut Selection) -> Result<(),
 }
 
 /// Whether the key's last change has written the same value again, with or without a time to live as before.
-fn has_kept_value(step: &Step<'_>) -> bool {
+fn has_kept_value(step: &UndoStep<'_>) -> bool {
     let has_replaced_value = matches!(step.change.previous, Previous::Kept(_));
     step.change.latest && has_replaced_value && matches!(step.state, StepState::AlreadyUndone)
 }
@@ -285,7 +285,7 @@ fn undone_by(client: &mut Client, change: &HistoryChange) -> Result<Option<u64>,
 }
 
 /// Fails if the undo has a single key, and cannot write it.
-fn refuse_only_key(subject: &str, steps: &[Step<'_>]) -> Result<(), Failure> {
+fn refuse_only_key(subject: &str, steps: &[UndoStep<'_>]) -> Result<(), Failure> {
     let [step] = steps else { return Ok(()) };
     let reason = match &step.state {
         StepState::LeftAlone(obstacle) => explain(step, obstacle),
@@ -297,7 +297,7 @@ fn refuse_only_key(subject: &str, steps: &[Step<'_>]) -> Result<(), Failure> {
 
 /// Describes what the history lacks for a complete undo. The rest alone would leave a mixture, or after a rename delete the
 /// only copy of a value.
-fn missing_values(selection: &Selection, steps: &[Step<'_>]) -> Option<String> {
+fn missing_values(selection: &Selection, steps: &[UndoStep<'_>]) -> Option<String> {
     let mut keys = NameList::default();
     for step in steps.iter().filter(|step| step.lacks_value()) {
         keys.add(&step.change.key);
@@ -314,7 +314,7 @@ fn missing_values(selection: &Selection, steps: &[Step<'_>]) -> Option<String> {
 }
 
 /// Suggests the commands that take back a complete undo, or find an older value.
-fn next_commands(scope: Scope<'_>, steps: &[Step<'_>], ending: &Ending) -> String {
+fn next_commands(scope: Scope<'_>, steps: &[UndoStep<'_>], ending: &Ending) -> String {
     let mut written = steps.iter().filter(|step| matches!(step.state, StepState::Written));
     let (Ending::Complete { revision, span }, Some(first)) = (ending, written.next()) else {
         return String::new();
@@ -361,7 +361,7 @@ fn check_complete(counts: &Counts, gap: Option<&str>) -> Result<(), Failure> {
 fn unfinished(
     client: &mut Client,
     scope: Scope<'_>,
-    steps: &[Step<'_>],
+    steps: &[UndoStep<'_>],
     command: &str,
     failure: &Failure,
 ) -> Failure {
@@ -373,7 +373,7 @@ fn unfinished(
         counted(written + pending, "key")
     );
 
-    let unwritten: Vec<&Step<'_>> =
+    let unwritten: Vec<&UndoStep<'_>> =
         steps.iter().filter(|step| step.is_pending() && old_value(step.change).is_some()).collect();
     let mut advice = format!("When the cluster accepts writes again, continue with: {command}");
     if !are_still_kept(client, scope, &unwritten) {
@@ -385,7 +385,7 @@ fn unfinished(
 
 /// Creates a backup file with the old values that a failed undo has not restored, and returns advice on using it.
 /// `deletions` is the number of keys still to be deleted, which a backup cannot express.
-fn save_rest(revision: u64, steps: &[&Step<'_>], deletions: u64) -> String {
+fn save_rest(revision: u64, steps: &[&UndoStep<'_>], deletions: u64) -> String {
     let mut caveat = String::new();
     if deletions > 0 {
         caveat = format!(", and does not delete the {} that the write created", counted(deletions, "key"));
@@ -405,7 +405,7 @@ fn save_rest(revision: u64, steps: &[&Step<'_>], deletions: u64) -> String {
 }
 
 /// Whether the cluster confirms that its history has the old values of these steps.
-fn are_still_kept(client: &mut Client, scope: Scope<'_>, steps: &[&Step<'_>]) -> bool {
+fn are_still_kept(client: &mut Client, scope: Scope<'_>, steps: &[&UndoStep<'_>]) -> bool {
     if steps.is_empty() {
         return true;
     }

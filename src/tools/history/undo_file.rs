@@ -9,10 +9,10 @@ use std::path::PathBuf;
 use crate::client::transaction::Operation;
 use crate::common::limits::{BACKUP_BEGINNING, BACKUP_FORMAT_VERSION};
 use crate::common::util::files::sync;
-use crate::tools::history::undo_plan::{Step, old_value};
+use crate::tools::history::undo_plan::{UndoStep, old_value};
 
 /// Writes the old values of these steps as a backup that only this user can read, and returns its path.
-pub(super) fn save(revision: u64, steps: &[&Step<'_>]) -> io::Result<PathBuf> {
+pub(super) fn save(revision: u64, steps: &[&UndoStep<'_>]) -> io::Result<PathBuf> {
     let keys = steps.len();
     let mut text =
         format!("{BACKUP_BEGINNING}{BACKUP_FORMAT_VERSION},\"revision\":{revision},\"keys\":{keys}}}\n");

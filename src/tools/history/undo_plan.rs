@@ -45,7 +45,7 @@ pub(super) struct Merged {
 
 /// One change, and what the undo does with it.
 #[derive(Debug)]
-pub(super) struct Step<'a> {
+pub(super) struct UndoStep<'a> {
     pub(super) change: &'a HistoryChange,
     pub(super) state: StepState,
     /// The lines that the key would lose and gain. It is empty without `--diff`.
@@ -151,7 +151,7 @@ pub(super) fn old_value(change: &HistoryChange) -> Option<(&OldValue, &[u8])> {
     Some((old, old.bytes.as_deref()?))
 }
 
-impl Step<'_> {
+impl UndoStep<'_> {
     pub(super) fn is_pending(&self) -> bool {
         matches!(self.state, StepState::Pending)
     }
@@ -169,8 +169,8 @@ impl Selection {
         &self,
         client: &mut Client,
         mode: Mode,
-        mut review: impl FnMut(&mut Client, &[Step<'_>], &Plan<'_>) -> Result<(), Failure>,
-    ) -> Result<(Vec<Step<'_>>, Ending), Failure> {
+        mut review: impl FnMut(&mut Client, &[UndoStep<'_>], &Plan<'_>) -> Result<(), Failure>,
+    ) -> Result<(Vec<UndoStep<'_>>, Ending), Failure> {
         let keys: Vec<&str> = self.changes.keys().map(String::as_str).collect();
         let mut wanted = Vec::new();
         // It includes the keys without a value to write, so that the plan reads them.
@@ -215,7 +215,7 @@ impl Selection {
     }
 
     /// Decides about each key of a plan, and removes those that the undo does not write.
-    fn judge(&self, plan: &mut Plan<'_>, mode: Mode) -> Vec<Step<'_>> {
+    fn judge(&self, plan: &mut Plan<'_>, mode: Mode) -> Vec<UndoStep<'_>> {
         let mut steps = Vec::new();
         for planned in std::mem::take(&mut plan.steps) {
             let merged = &self.changes[&*planned.key];
@@ -225,7 +225,7 @@ impl Selection {
             if matches!(state, StepState::Pending | StepState::AlreadyUndone) {
                 plan.steps.push(planned);
             }
-            steps.push(Step { change: &merged.change, state, diff });
+            steps.push(UndoStep { change: &merged.change, state, diff });
         }
         steps.sort_by_key(|step| &step.change.key);
         steps

@@ -5,7 +5,7 @@ use crate::common::util::columns::aligned;
 use crate::common::util::shell::shell_word;
 use crate::tools::bulk::in_use::Skip;
 use crate::tools::duration::rough_text;
-use crate::tools::history::undo_plan::{Obstacle, Step, StepState, old_value};
+use crate::tools::history::undo_plan::{Obstacle, StepState, UndoStep, old_value};
 use crate::tools::next_command;
 use crate::tools::terminal::table::{counted, quoted};
 
@@ -30,7 +30,7 @@ pub(super) struct Counts {
 
 impl Counts {
     /// Counts the steps by their outcome. In a dry run, pending steps count as written.
-    pub(super) fn of(steps: &[Step<'_>], is_dry_run: bool) -> Counts {
+    pub(super) fn of(steps: &[UndoStep<'_>], is_dry_run: bool) -> Counts {
         let mut counts = Counts::default();
         for step in steps {
             match step.state {
@@ -65,7 +65,7 @@ impl Counts {
 
 /// Formats the report of an undo: which write it takes back, and what became of each key. Keys that were left alone
 /// come last, where the user sees them.
-pub(super) fn describe(subject: &str, steps: &[Step<'_>], is_dry_run: bool) -> String {
+pub(super) fn describe(subject: &str, steps: &[UndoStep<'_>], is_dry_run: bool) -> String {
     let mut undone = Vec::new();
     let mut left_alone = Vec::new();
     for step in steps {
@@ -104,7 +104,7 @@ pub(super) fn describe(subject: &str, steps: &[Step<'_>], is_dry_run: bool) -> S
 }
 
 /// A step's row in the report: the action, the key and the details.
-fn cells(step: &Step<'_>) -> [String; 3] {
+fn cells(step: &UndoStep<'_>) -> [String; 3] {
     let (action, detail) = match (&step.state, old_value(step.change)) {
         (StepState::LeftAlone(obstacle), _) => ("left alone", explain(step, obstacle)),
         (StepState::WasHeld, _) => ("left to a holder", String::from(WAS_HELD)),
@@ -123,7 +123,7 @@ fn cells(step: &Step<'_>) -> [String; 3] {
 }
 
 /// Why a key is left alone, and what the user can do.
-pub(super) fn explain(step: &Step<'_>, obstacle: &Obstacle) -> String {
+pub(super) fn explain(step: &UndoStep<'_>, obstacle: &Obstacle) -> String {
     let reason = match obstacle {
         Obstacle::ChangedSince(Some(write)) => format!("it was written again at {write}"),
         Obstacle::ChangedSince(None) => String::from("it has expired or was deleted since"),

@@ -9,7 +9,7 @@ use clap::{Args, ValueEnum};
 use crate::common::util::text::{TextDefect, TextError, check_zero_bytes, decode, has_byte_order_mark};
 use crate::tools::deliver::file_names::check_paths;
 use crate::tools::import::entry::{Completeness, Entry};
-use crate::tools::import::json::Source;
+use crate::tools::import::json::Exporter;
 use crate::tools::import::{dotenv, etcd_v2, json, json_object, properties, toml_file, yaml};
 use crate::tools::terminal::output::warn;
 use crate::tools::terminal::table::NameList;
@@ -31,7 +31,7 @@ enum Format {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum LowercaseWarning {
     Always,
-    /// Only for the names that are known to fail in capitals, so that a recurring job stays silent.
+    /// A warning only for names such as `http_proxy`, which programs ignore in capitals. So a recurring job stays silent.
     ForProxies,
     Never,
 }
@@ -83,10 +83,10 @@ impl ReadOptions {
         let unmarked = |entries| (entries, Completeness::Unmarked);
 
         match self.format {
-            Some(Format::Keva) => json::read(&text, Some(Source::Keva)),
-            Some(Format::Consul) => json::read(&text, Some(Source::Consul)),
+            Some(Format::Keva) => json::read(&text, Some(Exporter::Keva)),
+            Some(Format::Consul) => json::read(&text, Some(Exporter::Consul)),
             Some(Format::Etcd) if etcd_v2::is_listing(&text) => etcd_v2::read(&text, suspicions).map(closed),
-            Some(Format::Etcd) => json::read(&text, Some(Source::Etcd)),
+            Some(Format::Etcd) => json::read(&text, Some(Exporter::Etcd)),
             Some(Format::Env) => self.read_env(&text, lowercase).map(unmarked),
             Some(Format::Properties) => properties::read(&text, self.expand).map(unmarked),
             Some(Format::Json) => read_json_object(&text, suspicions).map(closed),

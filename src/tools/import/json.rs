@@ -33,7 +33,7 @@ const EXPECTED: &str = "the output of keva get --prefix, consul kv export or etc
 
 /// The program that has exported a JSON object.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Source {
+pub(super) enum Exporter {
     Keva,
     Consul,
     Etcd,
@@ -129,9 +129,9 @@ struct CompletenessCheck {
 }
 
 impl CompletenessCheck {
-    fn add(&mut self, object: &ObjectJson, source: Option<Source>, is_in_array: bool) {
+    fn add(&mut self, object: &ObjectJson, source: Option<Exporter>, is_in_array: bool) {
         if object.key.is_some() {
-            if !is_in_array || source.or(object.source()) == Some(Source::Keva) {
+            if !is_in_array || source.or(object.source()) == Some(Exporter::Keva) {
                 self.unconfirmed += 1;
             }
         } else if let Some(count) = object.closing_count() {
@@ -151,7 +151,7 @@ impl CompletenessCheck {
 
 /// Parses a JSON export, and returns its keys in order, and whether they are complete. `source` is the program that
 /// `--format` names, if any. An error names the line or the key.
-pub(super) fn read(text: &str, source: Option<Source>) -> Result<(Vec<Entry>, Completeness), String> {
+pub(super) fn read(text: &str, source: Option<Exporter>) -> Result<(Vec<Entry>, Completeness), String> {
     if text.trim().is_empty() {
         return Ok((Vec::new(), Completeness::Unproven));
     }
@@ -194,7 +194,7 @@ fn at_line(text: &str, start: usize, problem: &str) -> String {
 
 impl ObjectJson {
     /// Adds the key that this object is, or the keys that it holds.
-    fn add_to(mut self, entries: &mut Vec<Entry>, source: Option<Source>) -> Result<(), String> {
+    fn add_to(mut self, entries: &mut Vec<Entry>, source: Option<Exporter>) -> Result<(), String> {
         if self.event.is_some() {
             return Err(
                 "it has the changes that keva watch prints; export the keys with keva get --prefix".into()
@@ -202,9 +202,9 @@ impl ObjectJson {
         }
         if let Some(key) = self.key.take() {
             let entry = match source.or(self.source()) {
-                Some(Source::Keva) => self.of_keva(key),
-                Some(Source::Consul) => self.of_consul(key),
-                Some(Source::Etcd) => self.of_etcd(&key),
+                Some(Exporter::Keva) => self.of_keva(key),
+                Some(Exporter::Consul) => self.of_consul(key),
+                Some(Exporter::Etcd) => self.of_etcd(&key),
                 None => Err(format!(
                     "the value of {} may be text or base64; add --format keva for text, --format consul for \
                      base64, --format etcd if the key is base64 too, or --format json for settings",
@@ -225,13 +225,13 @@ impl ObjectJson {
         self.count.as_ref()?.as_u64()
     }
 
-    fn source(&self) -> Option<Source> {
+    fn source(&self) -> Option<Exporter> {
         if self.flags.is_some() {
-            Some(Source::Consul)
+            Some(Exporter::Consul)
         } else if self.mod_revision.is_some() {
-            Some(Source::Etcd)
+            Some(Exporter::Etcd)
         } else if self.revision.is_some() || self.value_base64.is_some() {
-            Some(Source::Keva)
+            Some(Exporter::Keva)
         } else {
             None
         }
@@ -239,7 +239,7 @@ impl ObjectJson {
 
     /// Unpacks an object that is a listing and not a single key. Returns the objects of its keys, and the program that
     /// wrote it. `read_count` is the number of keys that came before it.
-    fn into_listing(self, read_count: usize) -> Result<(Vec<ObjectJson>, Source), String> {
+    fn into_listing(self, read_count: usize) -> Result<(Vec<ObjectJson>, Exporter), String> {
         if self.keva_snapshot.is_some() {
             return Err("it is a backup; use keva restore".into());
         }
@@ -252,19 +252,19 @@ impl ObjectJson {
 
         // Without keys, etcd omits the list.
         if self.kvs.is_some() || self.header.is_some() {
-            return Ok((self.kvs.unwrap_or_default().into_objects()?, Source::Etcd));
+            return Ok((self.kvs.unwrap_or_default().into_objects()?, Exporter::Etcd));
         }
         if let Some(keys) = self.keys {
             let objects =
                 serde_json::from_value(keys).map_err(|error| format!("{error}; it must be {EXPECTED}"))?;
-            return Ok((objects, Source::Keva));
+            return Ok((objects, Exporter::Keva));
         }
         match self.count.and_then(|count| count.as_u64()) {
             Some(count) if count > read_count as u64 => Err(format!(
                 "it announces {}, but has {read_count}; export them again",
                 counted(count, "key")
             )),
-            Some(_) if self.revision.is_some() => Ok((Vec::new(), Source::Keva)),
+            Some(_) if self.revision.is_some() => Ok((Vec::new(), Exporter::Keva)),
             _ => Err(format!("an object has no field \"key\"; it must be {EXPECTED}")),
         }
     }
@@ -339,7 +339,7 @@ mod tests {
     use super::*;
 
     /// The keys of a file, without the mark of their source.
-    fn read(text: &str, source: Option<Source>) -> Result<Vec<Entry>, String> {
+    fn read(text: &str, source: Option<Exporter>) -> Result<Vec<Entry>, String> {
         let (entries, _) = super::read(text, source)?;
         Ok(entries.into_iter().map(|entry| Entry { is_from_keva: false, ..entry }).collect())
     }
@@ -396,9 +396,9 @@ mod tests {
     fn an_object_without_a_sign_of_its_source_is_not_guessed() {
         let text = r#"[{"key":"YWJj","value":"YWJj"}]"#;
         assert!(read(text, None).is_err_and(|problem| problem.contains("YWJj may be text or base64")));
-        assert_eq!(read(text, Some(Source::Keva)), Ok(vec![entry("YWJj", b"YWJj")]));
-        assert_eq!(read(text, Some(Source::Consul)), Ok(vec![entry("YWJj", b"abc")]));
-        assert_eq!(read(text, Some(Source::Etcd)), Ok(vec![entry("abc", b"abc")]));
+        assert_eq!(read(text, Some(Exporter::Keva)), Ok(vec![entry("YWJj", b"YWJj")]));
+        assert_eq!(read(text, Some(Exporter::Consul)), Ok(vec![entry("YWJj", b"abc")]));
+        assert_eq!(read(text, Some(Exporter::Etcd)), Ok(vec![entry("abc", b"abc")]));
     }
 
     #[test]
@@ -450,7 +450,7 @@ mod tests {
 
     #[test]
     fn a_binary_value_of_keva_is_not_emptied_by_another_format() {
-        for source in [Source::Consul, Source::Etcd] {
+        for source in [Exporter::Consul, Exporter::Etcd] {
             let result = read(r#"{"key":"YQ==","value_base64":"/wA="}"#, Some(source));
             assert!(result.is_err_and(|problem| problem.contains("use --format keva")), "{source:?}");
         }

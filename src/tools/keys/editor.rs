@@ -70,7 +70,7 @@ impl Draft {
             return Ok(());
         };
         if self.path.exists() {
-            failure.reason += &format!("; your text is in {}{advice}", self.path.display());
+            failure.append(&format!("; your text is in {}{advice}", self.path.display()));
         }
         Err(failure)
     }

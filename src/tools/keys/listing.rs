@@ -35,14 +35,15 @@ pub(crate) fn print_listing(
 }
 
 impl<F: Format> ListingSink for Printer<'_, F> {
+    type Line = ListedKey;
     type Error = Failure;
 
     fn begin(&mut self, revision: u64) {
         self.format.begin(revision, &mut self.out);
     }
 
-    fn key(&mut self, listed: &ListedKey, json: &str) {
-        self.format.key(listed, json, &mut self.out);
+    fn key(&mut self, listed: ListedKey, json: &str) {
+        self.format.key(&listed, json, &mut self.out);
     }
 
     fn flush(&mut self) -> Result<(), Failure> {

@@ -13,6 +13,8 @@ const CONTAINER_STARTS: [&str; 3] = ["run", "start", "up"];
 const CONTAINER_VISITS: [&str; 2] = ["exec", "logs"];
 /// The subcommands of `systemctl` that start a unit.
 const UNIT_STARTS: [&str; 2] = ["start", "restart"];
+/// The word that ends a step of a script.
+const STEP_END: &str = ";";
 
 /// One call of a container client.
 pub(in crate::tools) struct ClientCall {
@@ -23,13 +25,14 @@ pub(in crate::tools) struct ClientCall {
 impl ClientCall {
     /// Finds the calls in a command. A shell may call the client several times.
     pub(in crate::tools) fn find_all(command: &[&str]) -> Vec<ClientCall> {
-        let script = command.join(" ").replace("&&", ";").replace("||", ";");
-        script.split([';', '\n']).filter_map(ClientCall::find).collect()
+        let words: Vec<String> = command.iter().flat_map(|argument| shell_words(argument)).collect();
+        words.split(|word| word == STEP_END).filter_map(ClientCall::find).collect()
     }
 
     /// Finds the call in one step of a script. `sudo` or `env` may come before the client.
-    fn find(step: &str) -> Option<ClientCall> {
-        let mut words = step.split([' ', '=']).filter(|word| !word.is_empty()).peekable();
+    fn find(step: &[String]) -> Option<ClientCall> {
+        let parts = step.iter().flat_map(|word| word.split('='));
+        let mut words = parts.filter(|word| !word.is_empty()).peekable();
         let mut previous = "";
         while let Some(word) = words.next() {
             // A directory, a user or the last argument of another program may have such a name too.
@@ -57,6 +60,17 @@ impl ClientCall {
     fn starts_container(&self) -> bool {
         self.subcommand().is_some_and(|word| CONTAINER_STARTS.contains(&word))
     }
+}
+
+/// The words of an argument that may be a script, with [`STEP_END`] after each step. An argument with an open quote is no
+/// script, and so is one word.
+fn shell_words(argument: &str) -> Vec<String> {
+    let mut script = argument.replace("\\\n", "");
+    for separator in ["\n", "&&", "||"] {
+        script = script.replace(separator, &format!("\n{STEP_END}"));
+    }
+    let spaced = script.replace(STEP_END, &format!(" {STEP_END} "));
+    shlex::split(&spaced).unwrap_or_else(|| vec![argument.to_owned()])
 }
 
 /// Whether this name or path is that of a container client.
@@ -112,6 +126,20 @@ mod tests {
         ] {
             let command: Vec<OsString> = line.split(' ').map(OsString::from).collect();
             assert_eq!(delegated_service(&command).is_some(), is_delegated, "{line}");
+        }
+    }
+
+    #[test]
+    fn a_script_is_read_with_its_quotes() {
+        for (script, is_delegated) in [
+            ("'/usr/bin/docker' \"run\" app", true),
+            ("cd /srv;docker \\\n compose up # it's the stack", true),
+            ("# a comment\ndocker run app", true),
+            ("echo 'then; docker run app'", false),
+            ("./app # not docker run", false),
+        ] {
+            let command = ["sh", "-c", script].map(OsString::from);
+            assert_eq!(delegated_service(&command).is_some(), is_delegated, "{script}");
         }
     }
 }

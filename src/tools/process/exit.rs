@@ -79,8 +79,11 @@ impl Exit {
 
         match self.status.exit_status() {
             Some(0) => Ok(()),
-            Some(_) => Err(Failure { code: self.code(), reason: String::new() }),
-            None => Err(Failure { code: self.code(), reason: format!("{} {}", self.name, self.describe()) }),
+            Some(_) => Err(Failure::Silent(self.code())),
+            None => Err(Failure::Reported {
+                code: self.code(),
+                reason: format!("{} {}", self.name, self.describe()),
+            }),
         }
     }
 
@@ -88,7 +91,7 @@ impl Exit {
     pub(crate) fn result_of_job(&self) -> Result<(), Failure> {
         self.result()?;
         let Some(signal) = self.stop_signal.filter(|_| self.was_asked_to_exit) else { return Ok(()) };
-        Err(Failure {
+        Err(Failure::Reported {
             code: EXIT_SIGNAL + exit_code(signal.as_raw()),
             reason: format!(
                 "{} has exited with 0 after {}, so this run has failed",

@@ -11,6 +11,7 @@
 //! | `forwarding`, `killing`, `witness`, `tree` | which processes still need a signal |
 //! | `guard` | the guard process, which kills the command if this process is killed |
 //! | `script`, `output_tail` | a check or a stop command, with its timeout and its output |
+//! | `health` | decides when a repeated check is due, and when its service is sick |
 //! | `retries` | when a failed command runs again |
 //! | `trial` | finds out whether a system call is fatal |
 
@@ -20,6 +21,7 @@ mod children;
 pub(crate) mod exit;
 mod forwarding;
 mod guard;
+pub mod health;
 mod helper_shell;
 pub(crate) mod job;
 mod killing;

@@ -10,6 +10,7 @@ use crate::common::os::launch::{Launch, Stream};
 use crate::common::os::processes::adopt_orphans;
 use crate::tools::process::boot_time::BootTime;
 use crate::tools::process::children::{Child, Role, reap_unless_supervised};
+use crate::tools::process::health::Health;
 use crate::tools::process::tree::kill_tree;
 
 /// The number of runs of a check that may survive SIGKILL before no further one is started. On a hanging disk, they
@@ -48,11 +49,7 @@ pub(crate) fn shell_script(text: &str) -> Result<String, String> {
 }
 
 impl Run {
-    /// Starts `script` with `sh -c`, and discards its standard output.
-    pub(crate) fn start(script: &str, timeout: Duration) -> Result<Run, RunFailure> {
-        Run::start_with(script, timeout, |command| command.stdout(Stream::Null))
-    }
-
+    /// Starts `script` with `sh -c`.
     pub(crate) fn start_with(
         script: &str,
         timeout: Duration,
@@ -120,20 +117,63 @@ impl Drop for Run {
     }
 }
 
-/// Starts the runs of a check that repeats without end, and limits how many of them can be stuck.
-#[derive(Debug, Default)]
-pub(crate) struct RunSeries {
+/// A check that repeats without end, one run at a time. It limits how many of its runs can be stuck.
+#[derive(Debug)]
+pub(crate) struct RepeatedCheck {
+    script: String,
+    timeout: Duration,
+    run: Option<Run>,
     /// The process groups of the runs since the last success, as long as they have processes.
     groups: Vec<Pid>,
 }
 
-impl RunSeries {
-    pub(crate) fn start(
+impl RepeatedCheck {
+    pub(crate) fn new(script: String, timeout: Duration) -> RepeatedCheck {
+        RepeatedCheck { script, timeout, run: None, groups: Vec::new() }
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.run.is_some()
+    }
+
+    /// When [`RepeatedCheck::advance`] has something to do, unless the run exits before.
+    pub(crate) fn due_at(&self, health: &Health) -> BootTime {
+        match &self.run {
+            // Another wait may have taken the wake-up for its exit.
+            Some(run) if run.result().is_some() => BootTime::now(),
+            Some(run) => run.deadline(),
+            None => health.due_at(),
+        }
+    }
+
+    /// Returns the result of a run that has ended, or starts a run if `health` says that one is due.
+    pub(crate) fn advance(
         &mut self,
-        script: &str,
-        timeout: Duration,
+        health: &Health,
         prepare: impl FnOnce(&mut Launch) -> &mut Launch,
-    ) -> Result<Run, RunFailure> {
+    ) -> Option<Result<(), RunFailure>> {
+        if let Some(run) = &self.run {
+            let result = run.result()?;
+            self.run = None;
+            if result.is_ok() {
+                self.groups.clear();
+            }
+            return Some(result);
+        }
+        if health.due_at().has_passed()
+            && let Err(failure) = self.start(prepare)
+        {
+            return Some(Err(failure));
+        }
+        None
+    }
+
+    /// Kills the current run, which then has no result.
+    pub(crate) fn cancel(&mut self) {
+        self.run = None;
+    }
+
+    fn start(&mut self, prepare: impl FnOnce(&mut Launch) -> &mut Launch) -> Result<(), RunFailure> {
         // A zombie would stay in its group, and process 1 of a container may not reap it.
         adopt_orphans();
         self.groups.retain(|group| test_kill_process_group(*group).is_ok());
@@ -143,12 +183,9 @@ impl RunSeries {
             return Err(RunFailure::NotStarted(io::Error::other(reason)));
         }
 
-        let run = Run::start_with(script, timeout, prepare)?;
+        let run = Run::start_with(&self.script, self.timeout, prepare)?;
         self.groups.push(run.child.pid);
-        Ok(run)
-    }
-
-    pub(crate) fn on_success(&mut self) {
-        self.groups.clear();
+        self.run = Some(run);
+        Ok(())
     }
 }

@@ -34,5 +34,5 @@ pub(super) fn start_failure(program: &OsStr, error: &io::Error) -> Failure {
     {
         reason += "; the file exists, so check its #! line for a missing program or a Windows line end";
     }
-    Failure { code, reason }
+    Failure::Reported { code, reason }
 }

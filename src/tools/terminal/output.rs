@@ -30,7 +30,7 @@ pub(crate) fn print(bytes: &[u8]) -> Result<(), Failure> {
     let written = output.write_all(bytes).and_then(|()| output.flush());
     match written {
         Ok(()) => Ok(()),
-        Err(error) if error.kind() == ErrorKind::BrokenPipe => Err(Failure::output_closed()),
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Err(Failure::Done),
         Err(error) => Err(Failure::failed(format!("cannot write to standard output: {error}"))),
     }
 }

@@ -349,7 +349,7 @@ impl Model {
                 Decision::Written
             }
             // The script checks what tokens do.
-            Command::Token(_) | Command::Upgrade => Decision::Written,
+            Command::Token(_) | Command::Upgrade | Command::Reject(_) => Decision::Written,
             Command::Renew(renewal) => self.renew(staged, revision, renewal),
             Command::ExpireLeases { keys } => self.expire_leases(staged, revision, keys),
             Command::Acquire(request) => {

@@ -1,6 +1,6 @@
 //! Counts the rare outcomes of committed entries, for `--marks`.
 
-use keva::node::kv::command::{Command, Operation, Requirement, Transaction};
+use keva::node::kv::command::{Command, Rejection, Requirement, Transaction};
 
 use super::model::Decision;
 use super::record::Record;
@@ -15,8 +15,7 @@ pub(crate) fn note(marks: &mut Marks, record: &mut Record) {
         marks.hit(Mark::Ticked);
     }
     if let Some(write) = &entry.write
-        && let Command::Transaction(placeholder) = &write.command
-        && placeholder.operations().map(Operation::name).eq(["retry"])
+        && write.command == Command::Reject(Rejection::OutcomeDropped)
     {
         marks.hit(Mark::RetryRejected);
     }

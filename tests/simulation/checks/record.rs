@@ -103,6 +103,7 @@ pub(crate) fn tag_of(command: &Command) -> Option<u64> {
         | Command::Tick
         | Command::Token(_)
         | Command::Upgrade
+        | Command::Reject(_)
         | Command::ExpireLeases { .. }
         | Command::Leave { .. }
         | Command::DropWaiters { .. } => None,

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use crate::common::config::{ROOT, Rights, Trust};
 use crate::common::secrets::TokenHash;
-use crate::node::api::auth::client_rights::{ClientRights, KnownToken, NOT_ALLOWED, Source};
+use crate::node::api::auth::client_rights::{ClientRights, KnownToken, NOT_ALLOWED, TokenOrigin};
 use crate::node::api::auth::credentials::LastToken;
 use crate::node::api::auth::member_list::MemberList;
 use crate::node::api::auth::own_cluster::OwnCluster;
@@ -96,7 +96,7 @@ impl Access {
         let tokens: Vec<_> = tokens.into_iter().collect();
         let has_root = tokens.iter().any(|(_, name, _)| name == ROOT);
         for (hash, name, rights) in tokens {
-            let source = if name == ROOT { Source::DerivedRoot } else { Source::File };
+            let source = if name == ROOT { TokenOrigin::DerivedRoot } else { TokenOrigin::File };
             let stands_for_root = !has_root && rights.may_write("");
             let mut client_rights =
                 access.client_rights(name, KnownToken { hash, source, rights, write_since: Vec::new() });
@@ -112,8 +112,12 @@ impl Access {
     #[must_use]
     pub fn with_secrets(mut self, hashes: impl IntoIterator<Item = TokenHash>) -> Access {
         for hash in hashes {
-            let token =
-                KnownToken { hash, source: Source::Secret, rights: Rights::all(), write_since: Vec::new() };
+            let token = KnownToken {
+                hash,
+                source: TokenOrigin::Secret,
+                rights: Rights::all(),
+                write_since: Vec::new(),
+            };
             let client_rights = self.client_rights(ROOT.into(), token);
             self.add_local(hash, client_rights);
         }
@@ -159,11 +163,11 @@ impl Access {
 
         let old = self.stored.replace(stored.clone());
         for (added, token) in old.missing_from(stored) {
-            self.revoke(TokenHash(token.sha256), Source::Cluster(*added));
+            self.revoke(TokenHash(token.sha256), TokenOrigin::Cluster(*added));
         }
         if stored.get(ROOT).is_some() {
             for (_, token) in self.local_tokens() {
-                self.revoke(token.hash, Source::DerivedRoot);
+                self.revoke(token.hash, TokenOrigin::DerivedRoot);
             }
         }
 
@@ -196,12 +200,12 @@ impl Access {
         let rights = if name == ROOT { Rights::all() } else { Rights { read, write } };
         let write_since = self.stored.borrow().write_since(&name);
         let known =
-            KnownToken { hash: TokenHash(sha256), source: Source::Cluster(*added), rights, write_since };
+            KnownToken { hash: TokenHash(sha256), source: TokenOrigin::Cluster(*added), rights, write_since };
         self.client_rights(name, known)
     }
 
     /// Ends the rights of this token, if they come from `source`.
-    fn revoke(&self, hash: TokenHash, source: Source) {
+    fn revoke(&self, hash: TokenHash, source: TokenOrigin) {
         if let Entry::Occupied(entry) = self.by_token.borrow_mut().entry(hash)
             && entry.get().source() == Some(source)
         {
@@ -255,7 +259,7 @@ impl Access {
     /// The revision up to which replaced and deleted values below `prefix` are hidden from a client: the one that has
     /// given its token the right to write there. Nothing is hidden from root, or if the right comes from keva.toml.
     pub(crate) fn hidden_until(&self, client_rights: &ClientRights, prefix: &str) -> Index {
-        let Some(token @ KnownToken { source: Source::Cluster(_), .. }) = &client_rights.token else {
+        let Some(token @ KnownToken { source: TokenOrigin::Cluster(_), .. }) = &client_rights.token else {
             return Index(0);
         };
         if client_rights.is_administrator || self.anonymous.may_see_history(prefix).is_ok() {

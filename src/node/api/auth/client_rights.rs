@@ -38,7 +38,7 @@ pub struct ClientRights {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct KnownToken {
     pub(crate) hash: TokenHash,
-    pub(crate) source: Source,
+    pub(crate) source: TokenOrigin,
     /// The token's own rights, without those of anonymous clients.
     pub(crate) rights: Rights,
     /// If the cluster stores the token: the revision from which it has each of its rights to write.
@@ -55,7 +55,7 @@ impl KnownToken {
 
 /// Where a token comes from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Source {
+pub(crate) enum TokenOrigin {
     /// A `[[token]]` table.
     File,
     /// The root token that is derived from the secret. It is valid until the cluster stores another.
@@ -80,7 +80,7 @@ impl ClientRights {
 
     /// The name of the token, if the cluster stores it.
     pub(crate) fn stored_name(&self) -> Option<&str> {
-        if matches!(self.source(), Some(Source::Cluster(_))) { self.token_name() } else { None }
+        if matches!(self.source(), Some(TokenOrigin::Cluster(_))) { self.token_name() } else { None }
     }
 
     /// The prefixes that the client may write.
@@ -101,14 +101,14 @@ impl ClientRights {
         self.token.as_ref().map(|token| token.hash)
     }
 
-    pub(super) fn source(&self) -> Option<Source> {
+    pub(super) fn source(&self) -> Option<TokenOrigin> {
         self.token.as_ref().map(|token| token.source)
     }
 
     /// Whether a change to the stored tokens can end these rights.
     #[must_use]
     pub(crate) fn is_revocable(&self) -> bool {
-        matches!(self.source(), Some(Source::DerivedRoot | Source::Cluster(_)))
+        matches!(self.source(), Some(TokenOrigin::DerivedRoot | TokenOrigin::Cluster(_)))
     }
 
     /// The address at which the node accepts tokens, if this request came in plaintext from another host.

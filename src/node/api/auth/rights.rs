@@ -13,7 +13,7 @@ use crate::common::config::ROOT;
 use crate::common::secrets::TokenHash;
 use crate::node::api::action::{Action, Delivery, StreamSource, Subject};
 use crate::node::api::auth::access::Access;
-use crate::node::api::auth::client_rights::{ClientRights, Source};
+use crate::node::api::auth::client_rights::{ClientRights, TokenOrigin};
 use crate::node::http::problem::Problem;
 use crate::node::kv::command::{Acquisition, Command, Operation, Transaction, slot_prefix};
 use crate::node::replica::io::{HistoryScope, Request};
@@ -146,6 +146,7 @@ impl ClientRights {
             // Only nodes send these.
             Command::Expire { .. }
             | Command::Tick
+            | Command::Reject(_)
             | Command::ExpireLeases { .. }
             | Command::Leave { .. }
             | Command::DropWaiters { .. }
@@ -207,7 +208,7 @@ impl ClientRights {
         }
 
         let scoped = match self.source() {
-            Some(Source::Cluster(added)) => format!("\0{added}\0{key}"),
+            Some(TokenOrigin::Cluster(added)) => format!("\0{added}\0{key}"),
             _ => format!("{name}\0{key}"),
         };
         let hash = TokenHash::of(scoped.as_bytes());

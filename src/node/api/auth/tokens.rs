@@ -12,7 +12,7 @@ use crate::common::util::time_text::time_text;
 use crate::node::api::action::{Action, Routed, Subject, Submission};
 use crate::node::api::auth::access::Access;
 use crate::node::api::auth::access_file::FileResponder;
-use crate::node::api::auth::client_rights::{KnownToken, Source};
+use crate::node::api::auth::client_rights::{KnownToken, TokenOrigin};
 use crate::node::api::auth::limits::{LimitField, parse_limits};
 use crate::node::api::keys::write::WriteResponder;
 use crate::node::api::request::HttpRequest;
@@ -304,7 +304,7 @@ pub(crate) fn check_token_change(
     change: &TokenChange,
 ) -> Result<(), Problem> {
     for (local_name, KnownToken { hash, source, .. }) in access.local_tokens() {
-        let has_name = |name: &str| *source == Source::File && name == local_name;
+        let has_name = |name: &str| *source == TokenOrigin::File && name == local_name;
         match change {
             TokenChange::Remove { name } if has_name(name) && stored.get(name).is_none() => {
                 return Err(not_removable(format!(
@@ -350,10 +350,10 @@ fn render_tokens(node: &dyn NodeState) -> Response {
     }
 
     let local_from = |source| access.local_tokens().filter(move |(_, token)| token.source == source);
-    let mut local: Vec<_> = local_from(Source::File).collect();
+    let mut local: Vec<_> = local_from(TokenOrigin::File).collect();
     // While the secret is being rotated, clients use the last one.
     if stored.get(ROOT).is_none()
-        && let Some(root) = local_from(Source::DerivedRoot).last()
+        && let Some(root) = local_from(TokenOrigin::DerivedRoot).last()
     {
         local.push(root);
     }

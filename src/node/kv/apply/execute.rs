@@ -164,7 +164,7 @@ impl Store {
             }
             Command::Expire { keys, due_by } => self.expire(index, keys, due_by),
             Command::ExpireOutcomes { outcomes } => self.expire_outcomes(outcomes),
-            Command::Tick | Command::Upgrade => {}
+            Command::Tick | Command::Upgrade | Command::Reject(_) => {}
             Command::Token(change) => {
                 self.tokens.apply(index, self.logical_time, *change, self.level)?;
                 self.scanned += self.quotas.follow(&self.tokens);

@@ -73,6 +73,7 @@ impl Store {
             Command::Tick
             | Command::Token(_)
             | Command::Upgrade
+            | Command::Reject(_)
             | Command::DropWaiters { .. }
             | Command::KeepVersions { .. }
             | Command::LimitVersions(_)

@@ -3,6 +3,7 @@
 mod condition;
 mod coordination;
 pub(super) mod expiry;
+mod rejection;
 mod rules;
 mod transaction;
 mod ttl;
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::common::limits::levels::{
     COORDINATION_LEVEL, FAIR_HISTORY_LEVEL, HISTORY_LEVEL, KEPT_TTL_LEVEL, LEVEL_FIRST, OUTCOME_EXPIRY_LEVEL,
+    REJECT_LEVEL,
 };
 use crate::common::limits::{IDEMPOTENCY_KEY_BYTES_MAX, VALUE_BYTES_MAX, VERSIONS_BYTES_MAX};
 use crate::common::util::pack::shared_bytes;
@@ -21,6 +23,7 @@ use crate::node::kv::attribution::Attribution;
 pub use crate::node::kv::command::condition::{Condition, Matcher, Requirement};
 pub(crate) use crate::node::kv::command::coordination::slot_prefix;
 pub use crate::node::kv::command::coordination::{Acquisition, Renewal, RenewalTarget};
+pub use crate::node::kv::command::rejection::Rejection;
 #[cfg(test)]
 pub(super) use crate::node::kv::command::rules::OPERATION_OVERHEAD_BYTES;
 pub use crate::node::kv::command::rules::{CommandError, check_key};
@@ -175,6 +178,8 @@ pub enum Command {
     },
     /// Limit the old versions of keys to the memory and disk space that the nodes have. Only the leader proposes this.
     LimitVersions(VersionLimits),
+    /// Do nothing. The leader logs this with the ID of a write that it rejects: see `replica/rejection.rs`.
+    Reject(Rejection),
     /// Drop stored outcomes early, to free memory. Only the leader proposes this. `expiry.rs` has its encoding.
     #[serde(rename = "Expire", skip_deserializing)]
     ExpireOutcomes {
@@ -234,6 +239,7 @@ impl Command {
             | Command::Tick
             | Command::Token(_)
             | Command::Upgrade
+            | Command::Reject(_)
             | Command::Renew(_)
             | Command::ExpireLeases { .. }
             | Command::Acquire(_)
@@ -276,6 +282,7 @@ impl Command {
             | Command::Transaction(_)
             | Command::Token(_)
             | Command::Upgrade
+            | Command::Reject(_)
             | Command::Renew(_)
             | Command::Acquire(_)
             | Command::Leave { .. }
@@ -340,6 +347,7 @@ impl Command {
             | Command::KeepVersions { .. }
             | Command::LimitVersions(_) => HISTORY_LEVEL,
             Command::ExpireOutcomes { .. } => OUTCOME_EXPIRY_LEVEL,
+            Command::Reject(_) => REJECT_LEVEL,
         }
     }
 
@@ -360,6 +368,7 @@ impl Command {
             | Command::Tick
             | Command::Token(_)
             | Command::Upgrade
+            | Command::Reject(_)
             | Command::ExpireLeases { .. }
             | Command::Leave { .. }
             | Command::DropWaiters { .. }
@@ -402,6 +411,7 @@ impl Command {
             Command::Delete { .. }
             | Command::Tick
             | Command::Upgrade
+            | Command::Reject(_)
             | Command::Leave { .. }
             | Command::DropWaiters { .. }
             | Command::Forget { .. }

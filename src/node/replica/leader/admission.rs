@@ -23,6 +23,7 @@
 
 use crate::common::limits::{QUEUES_BYTES_MAX, STANDSTILL_MS};
 use crate::node::kv::attribution::client_of;
+use crate::node::kv::command::Rejection;
 use crate::node::kv::command::{Command, Write};
 use crate::node::kv::payload::{deadline_of, level_of};
 use crate::node::kv::store::Store;
@@ -31,7 +32,6 @@ use crate::node::replica::encoded_write::{EncodedWrite, WriteKind};
 use crate::node::replica::leader::memory::{ROOM_BYTES_MIN, growth_max};
 use crate::node::replica::leader::{Leader, Leadership};
 use crate::node::replica::needs_space::{command_grows, is_small_lock, memory_growth, net_memory_growth};
-use crate::node::replica::rejection::Rejection;
 
 /// The last part of the lock queues' memory, in bytes, which one client cannot use up. Once less than this is free, a
 /// client may add a waiter only if at least as much stays free as all its waiters use.

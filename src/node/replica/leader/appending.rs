@@ -3,6 +3,7 @@
 
 use crate::common::limits::memory::Share;
 use crate::common::util::time::LogicalTime;
+use crate::node::kv::command::Rejection;
 use crate::node::kv::command::{Command, Write};
 use crate::node::kv::payload::{Payload, stamp, stamp_wall_clock};
 use crate::node::kv::session::WriteId;
@@ -14,7 +15,6 @@ use crate::node::replica::leader::admission::AdmissionDecision;
 use crate::node::replica::leader::reserve::is_majority_full;
 use crate::node::replica::leader::{Leader, Leadership};
 use crate::node::replica::needs_space::is_small_lock;
-use crate::node::replica::rejection::Rejection;
 
 /// The maximum number of payload bytes that a leader has proposed but not committed. Above this, proposals wait, so
 /// that a leader without a quorum does not fill its log. One proposal is always allowed.
@@ -69,7 +69,9 @@ impl<S: NodeStorage> Leader<'_, S> {
                 let is_raised = self.raise_level(level, write.payload.len())?;
                 if is_raised { self.append(write) } else { Ok(Proposal::DiskFull) }
             }
-            AdmissionDecision::Reject(rejection) => self.append_command(write.id(), rejection.placeholder()),
+            AdmissionDecision::Reject(rejection) => {
+                self.append_command(write.id(), rejection.placeholder(self.level()))
+            }
             AdmissionDecision::Wait => Ok(Proposal::NotNow),
             AdmissionDecision::Discard => Ok(Proposal::Discarded),
         }
@@ -84,7 +86,7 @@ impl<S: NodeStorage> Leader<'_, S> {
         }
 
         for id in std::mem::take(&mut self.leadership.without_space).into_values() {
-            self.append_command(id, Rejection::DiskFull.placeholder())?;
+            self.append_command(id, Rejection::DiskFull.placeholder(self.level()))?;
         }
         Ok(())
     }

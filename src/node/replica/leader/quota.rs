@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::common::limits::QUOTA_OVERDRAFT_BYTES;
 use crate::common::util::fair_queue::ClientId;
+use crate::node::kv::command::Rejection;
 use crate::node::kv::command::{Command, Operation};
 use crate::node::kv::key_marks::{KeyMarks, Keys};
 use crate::node::kv::quotas::Quota;
@@ -18,7 +19,6 @@ use crate::node::replica::leader::admission::AdmissionDecision;
 use crate::node::replica::needs_space::{
     for_each_written_key, is_small_lock, is_small_report, memory_growth, net_memory_growth,
 };
-use crate::node::replica::rejection::Rejection;
 
 /// The maximum memory for the names of [`PendingGrowth::reallocated`], in bytes. Above this, writes at their quota wait.
 const REALLOCATED_BYTES_MAX: usize = 1 << 20;

@@ -16,13 +16,13 @@ pub struct DryRun<D>(Rc<RefCell<Overlay<D>>>);
 #[derive(Clone)]
 struct Overlay<D> {
     directory: D,
-    files: BTreeMap<String, Source>,
+    files: BTreeMap<String, FileContent>,
     is_salvage: bool,
 }
 
 /// Where a file's content is.
 #[derive(Clone)]
-enum Source {
+enum FileContent {
     /// In the real directory, under this name.
     File(String),
     /// In memory.
@@ -55,7 +55,7 @@ impl<D: Directory> DryRun<D> {
 
     fn of(directory: D, is_salvage: bool) -> Result<DryRun<D>, StorageError> {
         let names = directory.list().map_err(io_error("list the files in", directory.path("")))?;
-        let files = names.into_iter().map(|name| (name.clone(), Source::File(name))).collect();
+        let files = names.into_iter().map(|name| (name.clone(), FileContent::File(name))).collect();
         let overlay = Overlay { directory, files, is_salvage };
         Ok(DryRun(Rc::new(RefCell::new(overlay))))
     }
@@ -68,7 +68,7 @@ impl<D: Directory> DryRun<D> {
 
     /// Creates or replaces a file with this content.
     pub(crate) fn put(&self, name: &str, bytes: Vec<u8>) {
-        self.0.borrow_mut().files.insert(name.to_owned(), Source::Bytes(bytes.into()));
+        self.0.borrow_mut().files.insert(name.to_owned(), FileContent::Bytes(bytes.into()));
     }
 }
 
@@ -90,9 +90,9 @@ impl<D: Directory> Overlay<D> {
         open: impl FnOnce(&mut D, &str) -> io::Result<DryRunRegion<D::Region>>,
     ) -> io::Result<DryRunRegion<D::Region>> {
         match self.files.get(name) {
-            Some(Source::File(real)) => open(&mut self.directory, real),
-            Some(Source::Bytes(bytes)) => Ok(DryRunRegion::Copy(bytes.to_vec())),
-            Some(Source::Made) | None => Err(not_found(name)),
+            Some(FileContent::File(real)) => open(&mut self.directory, real),
+            Some(FileContent::Bytes(bytes)) => Ok(DryRunRegion::Copy(bytes.to_vec())),
+            Some(FileContent::Made) | None => Err(not_found(name)),
         }
     }
 }
@@ -110,7 +110,7 @@ impl<D: Directory> Directory for DryRun<D> {
     }
 
     fn create(&mut self, name: &str, size: usize) -> io::Result<Self::Region> {
-        self.0.borrow_mut().files.insert(name.to_owned(), Source::Made);
+        self.0.borrow_mut().files.insert(name.to_owned(), FileContent::Made);
         Ok(DryRunRegion::Copy(vec![0; size]))
     }
 

@@ -18,7 +18,7 @@ use crate::tools::deliver::env::variables::{Environment, VariableRules};
 use crate::tools::deliver::fallback::{FALLBACK_DEFAULT, FALLBACK_HELP, Fallback, FirstRead};
 use crate::tools::deliver::follow::DeliveryLoop;
 use crate::tools::deliver::layers::Layers;
-use crate::tools::deliver::prefix::{Prefix, Source};
+use crate::tools::deliver::prefix::{FollowedKeys, Prefix};
 use crate::tools::deliver::rollout::link::{Joiner, RolloutLink};
 use crate::tools::reporting::ServiceOption;
 
@@ -123,7 +123,7 @@ struct Start {
 }
 
 impl Env {
-    pub(in crate::tools) fn source(&self) -> Source<'_> {
+    pub(in crate::tools) fn source(&self) -> FollowedKeys<'_> {
         self.layers().source(self.trial.rollout)
     }
 

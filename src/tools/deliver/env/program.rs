@@ -206,7 +206,7 @@ impl<'a> Program<'a> {
         if result.is_ok() || exit.reason() == Reason::Signal {
             leave_rollout();
         }
-        Setback::Exit(result.err().unwrap_or_else(Failure::output_closed))
+        Setback::Exit(result.err().unwrap_or(Failure::Done))
     }
 
     /// Prints which variables cause the restart. It shows only names, because a value may be a secret.

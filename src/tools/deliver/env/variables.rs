@@ -119,7 +119,8 @@ impl Environment {
 impl VariableRules {
     pub(super) fn environment(&self, layers: Layers<'_>, set: &KeySet) -> Result<Environment, Failure> {
         // A key that is left out replaces none of an earlier layer.
-        let name_of = |entry: &Entry<'_>| variable_name(entry, self).ok().filter(|_| !self.leaves_out(entry));
+        let name_of =
+            |entry: &Entry<'_>| if self.leaves_out(entry) { None } else { variable_name(entry, self).ok() };
         let mut entries = layers.merge(set, name_of)?;
         entries.retain(|entry| !self.leaves_out(entry));
         if entries.is_empty() && !layers.may_be_empty {
@@ -259,7 +260,7 @@ mod tests {
         let entries = Vec::from_iter(keys.iter().map(|key| Entry::below_app(key, value)));
         let variables =
             to_variables(&entries, &VariableRules { allow: allowed.to_vec(), ..VariableRules::default() })
-                .map_err(|failure| failure.reason)?;
+                .map_err(|failure| failure.to_string())?;
         Ok(variables.into_keys().collect())
     }
 

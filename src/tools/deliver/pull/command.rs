@@ -99,7 +99,7 @@ impl<'a> Reloader<'a> {
         self.has_failed = !exit.as_ref().is_some_and(Exit::has_succeeded);
         let code = match exit.as_ref().map(Exit::result) {
             None => String::from("stopped after --command-timeout"),
-            Some(Err(failure)) => failure.code.to_string(),
+            Some(Err(failure)) => failure.code().to_string(),
             Some(Ok(())) => {
                 retries.on_success(revision);
                 return Ok(());

@@ -36,7 +36,7 @@ use crate::common::util::systemd::notify_ready;
 use crate::tools::deliver::delivery::{Delivery, Unsupervised};
 use crate::tools::deliver::fallback::{FALLBACK_DEFAULT, FALLBACK_HELP, Fallback, FirstRead};
 use crate::tools::deliver::follow::DeliveryLoop;
-use crate::tools::deliver::prefix::Source;
+use crate::tools::deliver::prefix::FollowedKeys;
 use crate::tools::deliver::pull::command::{PullCommand, Reloader};
 use crate::tools::deliver::pull::contents::Contents;
 use crate::tools::deliver::pull::files::Files;
@@ -127,7 +127,7 @@ impl Pull {
         }
     }
 
-    pub(in crate::tools) fn source(&self) -> Source<'_> {
+    pub(in crate::tools) fn source(&self) -> FollowedKeys<'_> {
         self.files.layers().source(self.trial.rollout)
     }
 

@@ -148,7 +148,7 @@ pub(super) fn keep(directory: &Directory) -> Result<(), Failure> {
     if let Err(failure) =
         directory.sync_folder(Path::new(UNDO_FOLDER)).and_then(|()| remove_folder(directory))
     {
-        warn(&failure.reason);
+        warn(&failure.to_string());
     }
     Ok(())
 }

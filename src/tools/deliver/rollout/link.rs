@@ -14,7 +14,7 @@ use crate::common::services::Reason;
 use crate::tools::deliver::delivery::Supervisor;
 use crate::tools::deliver::report::Warnings;
 use crate::tools::deliver::rules::{
-    Fault, HostRecord, HostState, Participant, ReportKey, Rollout, RolloutReport, Service, Step, Test,
+    Fault, HostRecord, HostState, Participant, ReportKey, Rollout, RolloutReport, Service, ServiceStep, Test,
 };
 use crate::tools::failure::Failure;
 use crate::tools::process::boot_time::{BootTime, IDLE_WAIT};
@@ -43,7 +43,7 @@ pub(in crate::tools::deliver) struct RolloutLink {
     changed: Arc<Condvar>,
 }
 
-/// Work that the rollout thread gives to the main thread. `Step::Keep` and `Step::GoBack` have no task, because they
+/// Work that the rollout thread gives to the main thread. `ServiceStep::Keep` and `ServiceStep::GoBack` have no task, because they
 /// only end a trial that has begun.
 pub(in crate::tools::deliver) enum Task {
     Adopt(KeySet),
@@ -83,10 +83,10 @@ pub(in crate::tools::deliver) enum LinkStage {
 struct LinkState {
     stage: LinkStage,
     exit: Option<Failure>,
-    next_step: Option<Step>,
+    next_step: Option<ServiceStep>,
     /// The result of the current step, until the rollout thread takes it.
     answer: Option<Result<(), Fault>>,
-    /// The result of the last task, which answers `Step::Keep` or `Step::GoBack`. A trial that has passed its checks
+    /// The result of the last task, which answers `ServiceStep::Keep` or `ServiceStep::GoBack`. A trial that has passed its checks
     /// can still fail until it is kept.
     last_result: Option<Result<(), Fault>>,
     watched_keys: Option<Values>,
@@ -207,12 +207,12 @@ impl RolloutLink {
             return Some(Task::Exit(failure));
         }
         let answer = match state.next_step.take()? {
-            Step::Adopt(set) => return Some(Task::Adopt(set)),
-            Step::Test(test) => return Some(Task::Test(test)),
-            Step::Try(set) => return Some(Task::Try(set)),
-            Step::Keep => state.last_result.take().expect("only a trial that has passed is kept"),
+            ServiceStep::Adopt(set) => return Some(Task::Adopt(set)),
+            ServiceStep::Test(test) => return Some(Task::Test(test)),
+            ServiceStep::Try(set) => return Some(Task::Try(set)),
+            ServiceStep::Keep => state.last_result.take().expect("only a trial that has passed is kept"),
             // The trial may have been given up before it began.
-            Step::GoBack(fault) => state.last_result.take().unwrap_or(Err(fault)),
+            ServiceStep::GoBack(fault) => state.last_result.take().unwrap_or(Err(fault)),
         };
         state.answer = Some(answer);
         self.changed.notify_all();
@@ -319,9 +319,9 @@ impl LinkState {
 impl Supervisor for RolloutLink {
     fn objection(&self) -> Option<Fault> {
         match self.lock().next_step.as_ref()? {
-            Step::Keep => None,
-            Step::GoBack(fault) => Some(fault.clone()),
-            Step::Adopt(_) | Step::Test(_) | Step::Try(_) => {
+            ServiceStep::Keep => None,
+            ServiceStep::GoBack(fault) => Some(fault.clone()),
+            ServiceStep::Adopt(_) | ServiceStep::Test(_) | ServiceStep::Try(_) => {
                 Some(Fault::new("this host has lost the lock of the rollout"))
             }
         }
@@ -329,15 +329,15 @@ impl Supervisor for RolloutLink {
 
     fn approves(&self) -> bool {
         self.update(|state| state.offer(Ok(())));
-        matches!(self.lock().next_step, Some(Step::Keep))
+        matches!(self.lock().next_step, Some(ServiceStep::Keep))
     }
 }
 
 impl Service for LinkedService {
-    fn begin(&mut self, step: Step) {
+    fn begin(&mut self, step: ServiceStep) {
         self.is_empty = false;
         self.link.update(|state| {
-            if matches!(step, Step::Try(_)) {
+            if matches!(step, ServiceStep::Try(_)) {
                 state.last_result = None;
             }
             state.next_step = Some(step);

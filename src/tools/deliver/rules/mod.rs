@@ -44,7 +44,7 @@ pub use self::participant::Participant;
 pub(crate) use self::record::HostRecord;
 pub use self::report::{Fault, FaultKind, HostState, RolloutReport};
 pub(crate) use self::report_key::ReportKey;
-pub use self::service::{Service, Step, Test};
+pub use self::service::{Service, ServiceStep, Test};
 pub use self::stop::{Stop, StopScope};
 pub(crate) use self::survey::HostProgress;
 pub use self::survey::{RolloutVerdict, Survey};

@@ -18,7 +18,7 @@ use crate::tools::deliver::rules::decision::{
 use crate::tools::deliver::rules::keys::Rollout;
 use crate::tools::deliver::rules::lock::RolloutLock;
 use crate::tools::deliver::rules::report::{Fault, FaultKind, HostState, RolloutReport};
-use crate::tools::deliver::rules::service::{Service, Step, Test, finish, perform};
+use crate::tools::deliver::rules::service::{Service, ServiceStep, Test, finish, perform};
 use crate::tools::deliver::rules::stop::{Stop, StopScope};
 
 /// How often a host that has not applied the current change checks whether it may try that change again.
@@ -252,7 +252,7 @@ impl<S: Service> Participant<S> {
             } else {
                 ServiceHealth::Unknown
             },
-            has_keys: perform(&mut self.service, turn, Step::Adopt(self.change.set.clone()))?.is_ok(),
+            has_keys: perform(&mut self.service, turn, ServiceStep::Adopt(self.change.set.clone()))?.is_ok(),
             is_backing_off: self.has_failed()
                 && self.report.stop.is_none()
                 && !self.backoff.is_over(turn.now()),
@@ -393,7 +393,7 @@ impl<S: Service> Participant<S> {
     ) -> Result<Result<(), Fault>, Error> {
         self.publish(None, HostState::Trying);
         let tried = self.try_and_confirm(turn).inspect_err(|_| self.abandon_trial(turn, stop))?;
-        let result = tried.and_then(|()| finish(&mut self.service, Step::Keep));
+        let result = tried.and_then(|()| finish(&mut self.service, ServiceStep::Keep));
         self.fault = result.clone().err();
         if result.is_ok() {
             self.kept = Some(self.change.permanent.clone());
@@ -405,7 +405,7 @@ impl<S: Service> Participant<S> {
     }
 
     fn try_and_confirm(&mut self, turn: &mut RolloutLock<'_>) -> Result<Result<(), Fault>, Error> {
-        let result = perform(&mut self.service, turn, Step::Try(self.change.set.clone()))?;
+        let result = perform(&mut self.service, turn, ServiceStep::Try(self.change.set.clone()))?;
         if result.is_ok() {
             turn.confirm()?;
         }
@@ -415,7 +415,7 @@ impl<S: Service> Participant<S> {
     /// Rolls back and reports a failure after the rollout lock was lost. The change itself may have cut the host off.
     fn abandon_trial(&mut self, turn: &RolloutLock<'_>, stop: Option<&Stop>) {
         let loss = Fault::new("the host lost contact with the cluster during its trial");
-        let fault = finish(&mut self.service, Step::GoBack(loss.clone())).err().unwrap_or(loss);
+        let fault = finish(&mut self.service, ServiceStep::GoBack(loss.clone())).err().unwrap_or(loss);
         self.fault = Some(fault.clone());
         match stop {
             Some(_) => self.publish(stop, HostState::Failed(fault)),
@@ -448,11 +448,11 @@ impl<S: Service> Participant<S> {
     }
 
     fn passes(&mut self, turn: &mut RolloutLock<'_>, test: Test) -> Result<bool, Error> {
-        Ok(perform(&mut self.service, turn, Step::Test(test))?.is_ok())
+        Ok(perform(&mut self.service, turn, ServiceStep::Test(test))?.is_ok())
     }
 
     /// Tests the service while the host does not hold the rollout lock.
     fn test(&mut self, test: Test) -> Result<(), Fault> {
-        finish(&mut self.service, Step::Test(test))
+        finish(&mut self.service, ServiceStep::Test(test))
     }
 }

@@ -10,7 +10,7 @@ use crate::tools::deliver::rules::report::{Fault, RolloutReport};
 
 /// What a host does to its files or its program.
 #[derive(Clone, Debug)]
-pub enum Step {
+pub enum ServiceStep {
     /// Accepts these keys without a trial. Fails if they would change the host's files or variables.
     Adopt(KeySet),
     /// Tests the service with the configuration that it already has.
@@ -39,7 +39,7 @@ pub enum Test {
 /// long, and the caller must renew the rollout lock meanwhile.
 pub trait Service {
     /// Starts a step, and returns at once. An unfinished earlier step is abandoned, and gives no result.
-    fn begin(&mut self, step: Step);
+    fn begin(&mut self, step: ServiceStep);
 
     /// Waits up to `time` for the result of the last step.
     fn await_result(&mut self, time: Duration) -> Option<Result<(), Fault>>;
@@ -60,7 +60,7 @@ pub trait Service {
 pub(super) fn perform(
     service: &mut dyn Service,
     turn: &mut RolloutLock<'_>,
-    step: Step,
+    step: ServiceStep,
 ) -> Result<Result<(), Fault>, Error> {
     service.begin(step);
     let mut running = RunningStep { service, result: None };
@@ -69,7 +69,7 @@ pub(super) fn perform(
 }
 
 /// Runs a step to its end. Unlike [`perform`], it neither needs nor renews the rollout lock.
-pub(super) fn finish(service: &mut dyn Service, step: Step) -> Result<(), Fault> {
+pub(super) fn finish(service: &mut dyn Service, step: ServiceStep) -> Result<(), Fault> {
     service.begin(step);
     loop {
         if let Some(result) = service.await_result(ROLLOUT_LOCK_TTL) {

@@ -2,40 +2,40 @@
 
 use std::time::Duration;
 
-use super::{Fault, FaultKind, Participant, ReportKey, Rollout, RolloutReport, Service, Step};
+use super::{Fault, FaultKind, Participant, ReportKey, Rollout, RolloutReport, Service, ServiceStep};
 use crate::client::error::Error;
-use crate::client::fake_host::{FakeHost, HOUR, Step as Reply};
+use crate::client::fake_host::{FakeHost, HOUR, ScriptedReply};
 use crate::client::host::Host as _;
 use crate::client::watch::Values;
 use crate::common::rollout::{Member, REPORT_TTL};
 
-const DONE: Reply = Reply::reply(200, r#"{"revision":1,"succeeded":true,"results":[]}"#);
-const ABSENT: Reply = Reply::reply(204, "");
-const CONDITION_FAILED: Reply = Reply::reply(412, "");
-const FULL: Reply = Reply::reply(507, "");
-const KEYS: Reply = Reply::reply(200, "{\"event\":\"reset\",\"revision\":1}\n");
-const OTHER_KEYS: Reply = Reply::reply(
+const DONE: ScriptedReply = ScriptedReply::reply(200, r#"{"revision":1,"succeeded":true,"results":[]}"#);
+const ABSENT: ScriptedReply = ScriptedReply::reply(204, "");
+const CONDITION_FAILED: ScriptedReply = ScriptedReply::reply(412, "");
+const FULL: ScriptedReply = ScriptedReply::reply(507, "");
+const KEYS: ScriptedReply = ScriptedReply::reply(200, "{\"event\":\"reset\",\"revision\":1}\n");
+const OTHER_KEYS: ScriptedReply = ScriptedReply::reply(
     200,
     r#"{"event":"reset","revision":1,"more":true}
 {"event":"put","revision":1,"key":"app/a","value":"1"}
 "#,
 );
-const LISTING: Reply = Reply::reply(200, r#"{"revision":1,"keys":[]}"#);
+const LISTING: ScriptedReply = ScriptedReply::reply(200, r#"{"revision":1,"keys":[]}"#);
 
 /// A service that passes its checks, but cannot place any keys.
 struct FullService {
     host: FakeHost,
-    step: Option<Step>,
+    step: Option<ServiceStep>,
 }
 
 impl Service for FullService {
-    fn begin(&mut self, step: Step) {
+    fn begin(&mut self, step: ServiceStep) {
         self.step = Some(step);
     }
 
     fn await_result(&mut self, _: Duration) -> Option<Result<(), Fault>> {
         match self.step.take()? {
-            Step::Test(_) => Some(Ok(())),
+            ServiceStep::Test(_) => Some(Ok(())),
             _ => Some(Err(Fault { kind: FaultKind::Io, ..Fault::new("the disk is full") })),
         }
     }
@@ -64,25 +64,25 @@ fn join_with_templates(host: &FakeHost, hash: Option<&str>) -> Participant<FullS
 /// Runs `Participant::advance` once. The requests after the lock and the first reads get `replies`. Returns the seconds
 /// until the host wants the rollout lock again.
 #[track_caller]
-fn advance(host: &FakeHost, participant: &mut Participant<FullService>, replies: &[Reply]) -> u64 {
+fn advance(host: &FakeHost, participant: &mut Participant<FullService>, replies: &[ScriptedReply]) -> u64 {
     advance_with_stop(host, participant, ABSENT, replies)
 }
 
 /// Builds the reply to a read of the stop key, with the value that the host last tried to write.
-fn last_stop(host: &FakeHost) -> Reply {
+fn last_stop(host: &FakeHost) -> ScriptedReply {
     let requests = host.world().requests.clone();
     let request = requests.iter().rfind(|request| request.contains(r#""put":"rollout/app/stop""#));
     let (_, body) = request.and_then(|request| request.split_once("\r\n\r\n")).expect("it has written one");
     let transaction: serde_json::Value = serde_json::from_str(body).expect("it is JSON");
-    Reply::reply(200, transaction["then"][0]["value"].as_str().expect("it is text").to_owned().leak())
+    ScriptedReply::reply(200, transaction["then"][0]["value"].as_str().expect("it is text").to_owned().leak())
 }
 
 #[track_caller]
 fn advance_with_stop(
     host: &FakeHost,
     participant: &mut Participant<FullService>,
-    stop: Reply,
-    replies: &[Reply],
+    stop: ScriptedReply,
+    replies: &[ScriptedReply],
 ) -> u64 {
     // The host gets the lock, and reads the keys and the stop.
     host.world().steps.extend([DONE, KEYS, LISTING, stop].iter().chain(replies));
@@ -142,7 +142,7 @@ fn the_old_report_is_renewed_while_it_exists_and_the_new_one_is_not_stored() {
     let host = FakeHost::default();
     let mut client = host.client(&[]);
     let mut report_key = ReportKey::new("report");
-    let mut renews_after = |replies: &[Reply]| {
+    let mut renews_after = |replies: &[ScriptedReply]| {
         host.world().steps = replies.iter().copied().collect();
         report_key.set(String::from("newer"));
         let _ = report_key.keep(&mut client, &|| false);
@@ -152,7 +152,7 @@ fn the_old_report_is_renewed_while_it_exists_and_the_new_one_is_not_stored() {
     assert!(!renews_after(&[DONE, DONE]));
     assert!(renews_after(&[FULL, DONE]));
     // A node that is down may come back with space, so the write gets no final reply.
-    assert!(renews_after(&[Reply { reply_after: Duration::from_secs(6), ..FULL }, DONE]));
+    assert!(renews_after(&[ScriptedReply { reply_after: Duration::from_secs(6), ..FULL }, DONE]));
     assert!(host.now().0 < REPORT_TTL * 2 / 3);
     assert!(renews_after(&[FULL, CONDITION_FAILED]));
     assert!(!renews_after(&[FULL, DONE]));

@@ -22,8 +22,8 @@ fn load(name: &str, source: &[u8]) -> Result<Template, Failure> {
 
 fn refusal(name: &str, source: &[u8]) -> String {
     let failure = load(name, source).err().expect("it is refused");
-    assert_eq!(failure.code, EXIT_USAGE, "{failure}");
-    failure.reason
+    assert_eq!(failure.code(), EXIT_USAGE, "{failure}");
+    failure.to_string()
 }
 
 fn render_file(name: &str, source: &[u8], keys: &[(&str, &[u8])]) -> Result<String, String> {
@@ -32,7 +32,7 @@ fn render_file(name: &str, source: &[u8], keys: &[(&str, &[u8])]) -> Result<Stri
     let rendered = load(name, source).and_then(|template| template.render(&entries, &|_| false));
     match rendered {
         Ok(bytes) => Ok(String::from_utf8(bytes).expect("it is text")),
-        Err(failure) => Err(failure.reason),
+        Err(failure) => Err(failure.to_string()),
     }
 }
 
@@ -72,7 +72,7 @@ fn a_bad_file_is_refused_with_its_line() {
     }
 
     let missing = Template::load(Path::new("/missing/a.j2"), "host1").err().expect("it does not exist");
-    assert!(missing.reason.starts_with("cannot read the template /missing/a.j2"), "{missing}");
+    assert!(missing.to_string().starts_with("cannot read the template /missing/a.j2"), "{missing}");
 }
 
 #[test]

@@ -85,13 +85,9 @@ impl Group {
         command
     }
 
-    /// The stop command as a line for the shell.
-    pub(super) fn stop_script(&self) -> String {
-        let mut script = String::from("exec");
-        for word in [running_image()].into_iter().chain(self.stop_arguments()) {
-            script += &format!(" '{}'", word.replace('\'', r"'\''"));
-        }
-        script
+    /// The command line of the stop command.
+    pub(super) fn stop_command(&self) -> Vec<String> {
+        [vec![running_image()], self.stop_arguments()].concat()
     }
 
     /// Makes this host a standby: checks the guards, and stops the units that run. No other `keva lock` can use the

@@ -41,7 +41,7 @@ pub(super) fn run(
     directory.set(Marker::Held)?;
     // Most groups do not need the revision, and can start even if /run has no space for it.
     if let Err(failure) = directory.write_revision(lock_revision) {
-        warn(&failure.reason);
+        warn(&failure.to_string());
     }
 
     let mut runner = Runner {
@@ -53,7 +53,7 @@ pub(super) fn run(
     };
     let result = runner.serve(directory);
     if let Err(failure) = &result {
-        warn(&failure.reason);
+        warn(&failure.to_string());
     }
     directory.clear(Marker::Held)?;
     directory.clear(Marker::Started)?;

@@ -3,7 +3,7 @@
 use crate::client::Client;
 use crate::common::services::{Fact, Report, address_checksum, folder_of, host_of};
 use crate::common::util::shell::shell_word;
-use crate::tools::deliver::prefix::Source;
+use crate::tools::deliver::prefix::FollowedKeys;
 use crate::tools::deliver::rules::Rollout;
 use crate::tools::failover::install::request::InstallRequest;
 use crate::tools::failover::install::wrapper::Wrapper;
@@ -50,7 +50,7 @@ fn check_write_rights(request: &InstallRequest, client: &mut Client) -> Result<(
 }
 
 /// Fails if the token cannot read the prefix of a layer, or if that has no keys.
-fn check_prefix(source: &Source<'_>, client: &mut Client) -> Result<(), Failure> {
+fn check_prefix(source: &FollowedKeys<'_>, client: &mut Client) -> Result<(), Failure> {
     for prefix in source.bases.iter().map(|base| base.0.as_str()).chain([source.prefix]) {
         if client.call().read_set(prefix)?.values.is_empty() && !source.may_be_empty {
             return Err(Failure::failed(format!(

@@ -13,7 +13,7 @@ use clap::{Arg, ArgMatches, Args as _, FromArgMatches, Subcommand};
 use crate::client::Client;
 use crate::common::services::Kind;
 use crate::tools::deliver::env::Env;
-use crate::tools::deliver::prefix::Source;
+use crate::tools::deliver::prefix::FollowedKeys;
 use crate::tools::deliver::pull::Pull;
 use crate::tools::duration::duration;
 use crate::tools::failover::install::options::InstallOptions;
@@ -203,7 +203,7 @@ impl Wrapper {
     }
 
     /// The keys that `pull` or `env` reads.
-    pub(super) fn source(&self) -> Option<Source<'_>> {
+    pub(super) fn source(&self) -> Option<FollowedKeys<'_>> {
         match &self.parsed {
             WrapperCommand::Pull(pull) => Some(pull.source()),
             WrapperCommand::Env(env) => Some(env.source()),

@@ -7,11 +7,11 @@ use clap::{Arg, Args, value_parser};
 
 use crate::common::os::launch::Stream;
 use crate::tools::duration::duration;
-use crate::tools::failover::rules::{CheckOutcome, Health};
 use crate::tools::failure::Failure;
 use crate::tools::process::boot_time::BootTime;
+use crate::tools::process::health::{CheckOutcome, Health};
 use crate::tools::process::job::Job;
-use crate::tools::process::script::{Run, RunFailure, RunSeries, shell_script};
+use crate::tools::process::script::{RepeatedCheck, RunFailure, shell_script};
 use crate::tools::process::signals::Signals;
 use crate::tools::process::worker::{IdleWorker, Worker};
 use crate::tools::terminal::output::warn;
@@ -79,12 +79,9 @@ impl CheckOptions {
     ) -> Option<Check> {
         let interval = self.interval.unwrap_or(default_time);
         Some(Check {
-            script: self.script.clone()?,
-            timeout: self.timeout.unwrap_or(default_time),
+            runs: RepeatedCheck::new(self.script.clone()?, self.timeout.unwrap_or(default_time)),
             start_time,
             consequence,
-            run: None,
-            series: RunSeries::default(),
             health: Health::new(interval, self.failures_max, BootTime::now() + start_time),
         })
     }
@@ -99,7 +96,7 @@ impl BackgroundCheck {
     /// Runs the check once, and then starts its thread. So a healthy host can join the queue as soon as this returns.
     pub(super) fn start(mut check: Check, signals: &Signals) -> Result<BackgroundCheck, Failure> {
         check.advance();
-        while check.run.is_some() && !signals.is_pending() {
+        while check.runs.is_running() && !signals.is_pending() {
             Job::new(signals).wait(check.due_at());
             check.advance();
         }
@@ -111,7 +108,7 @@ impl BackgroundCheck {
                 if check.health.is_passing() != was_passing {
                     shared.tell_main(|is_passing| *is_passing = !was_passing);
                 }
-                shared.pause(if check.run.is_some() {
+                shared.pause(if check.runs.is_running() {
                     EXIT_POLL_INTERVAL
                 } else {
                     check.due_at().time_left()
@@ -134,20 +131,17 @@ impl BackgroundCheck {
 /// A health check. It runs the user's script whenever its [`Health`] says that a run is due.
 #[derive(Debug)]
 pub(super) struct Check {
-    script: String,
-    timeout: Duration,
+    runs: RepeatedCheck,
     /// How long failures before the first success do not count.
     start_time: Duration,
     consequence: &'static str,
-    run: Option<Run>,
-    series: RunSeries,
     pub(super) health: Health,
 }
 
 impl Check {
     /// Kills the current run, and puts off the next one: see [`Health::postpone`].
     pub(super) fn postpone(&mut self) {
-        self.run = None;
+        self.runs.cancel();
         self.health.postpone(BootTime::now());
     }
 
@@ -158,27 +152,19 @@ impl Check {
 
     /// When [`Check::advance`] has something to do, unless the run exits before.
     pub(super) fn due_at(&self) -> BootTime {
-        self.run.as_ref().map_or(self.health.due_at(), Run::deadline)
+        self.runs.due_at(&self.health)
     }
 
     /// Takes the result of a run, or starts one that is due.
     pub(super) fn advance(&mut self) {
-        if let Some(result) = self.run.as_ref().and_then(Run::result) {
-            self.run = None;
-            match result {
-                Ok(()) => self.pass(),
-                Err(failure) => self.fail(&failure),
-            }
-        } else if self.run.is_none() && self.health.due_at().has_passed() {
-            match self.series.start(&self.script, self.timeout, |process| process.stdout(Stream::Null)) {
-                Ok(run) => self.run = Some(run),
-                Err(failure) => self.fail(&failure),
-            }
+        match self.runs.advance(&self.health, |process| process.stdout(Stream::Null)) {
+            Some(Ok(())) => self.pass(),
+            Some(Err(failure)) => self.fail(&failure),
+            None => {}
         }
     }
 
     fn pass(&mut self) {
-        self.series.on_success();
         let has_recovered = self.health.on_success(BootTime::now());
         if has_recovered {
             warn("the check succeeds now");

@@ -1,6 +1,5 @@
 //! Executes the steps from the grant of a lock to its release. [`Tenure`] decides their order.
 
-use std::ffi::OsString;
 use std::time::Duration;
 
 use crate::client::Client;
@@ -13,6 +12,7 @@ use crate::tools::failover::lock::ending::{Ending, announce_end};
 use crate::tools::failover::lock::ranks::Lookout;
 use crate::tools::failover::lock::renewer::Renewer;
 use crate::tools::failover::lock::stop_command::StopCommand;
+use crate::tools::failover::lock::workload::Workload;
 use crate::tools::failover::rules::{
     Ranking, Tenure, TenureEnd, TenureFacts, TenureOptions, TenureOutcome, TenureStep,
 };
@@ -29,13 +29,10 @@ use crate::tools::terminal::output::{is_attended, warn};
 const GROUP_MOVE_GRACE: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// What a host runs while it holds the lock: addresses, command, health checks and stop command.
-#[derive(Default)]
 pub(super) struct Duties<'a> {
     pub(super) addresses: Option<&'a AddressKeeper>,
-    /// The user's command with its arguments. Empty if there is none.
-    pub(super) command: &'a [OsString],
-    /// The systemd units that the command starts. The host is active, and is checked, only after their start.
-    pub(super) group: Option<&'a Group>,
+    /// With a group, the host is active, and is checked, only after the start of its units.
+    pub(super) workload: &'a Workload,
     pub(super) grace: Option<Duration>,
     pub(super) stop_command: Option<StopCommand>,
     /// The health check that runs beside the command.
@@ -75,12 +72,12 @@ impl<'a> Holding<'a> {
         duties: Duties<'a>,
         signals: &'a Signals,
     ) -> Holding<'a> {
-        lock.stops_at_once = duties.command.is_empty();
+        lock.stops_at_once = !duties.workload.has_program();
         let lookout =
             duties.ranking.and_then(|ranking| Lookout::start(ranking, &lock, client.another(), signals));
         let options = TenureOptions {
             ttl: lock.ttl,
-            has_command: !duties.command.is_empty(),
+            has_command: duties.workload.has_program(),
             has_stop_command: duties.stop_command.is_some(),
             may_yield: lookout.is_some(),
             timeout: client.timeout(),
@@ -156,7 +153,8 @@ impl<'a> Holding<'a> {
 
     fn report(&self, facts: &TenureFacts) {
         let has_passed_check = self.duties.check.as_ref().is_none_or(|check| check.health.is_passing());
-        let is_starting = self.job.is_starting() || self.duties.group.is_some_and(Group::is_starting);
+        let is_starting =
+            self.job.is_starting() || self.duties.workload.group().is_some_and(Group::is_starting);
         let is_ready = has_passed_check && !is_starting;
         let command_end = match self.job.start_failure() {
             Some(_) => Some(Reason::NotStarted),
@@ -166,7 +164,8 @@ impl<'a> Holding<'a> {
     }
 
     fn terminate(&mut self, default_grace: Duration) {
-        let is_group_move = self.duties.group.is_some() && self.tenure.end() == Some(&TenureEnd::Claimed);
+        let is_group_move =
+            self.duties.workload.group().is_some() && self.tenure.end() == Some(&TenureEnd::Claimed);
         self.job.terminate(if is_group_move { GROUP_MOVE_GRACE } else { default_grace });
     }
 
@@ -179,7 +178,8 @@ impl<'a> Holding<'a> {
     fn start_command(&mut self) {
         let shutdown = self.tenure.new_shutdown(self.duties.grace);
         let environment = self.environment.clone();
-        self.job.start(self.duties.command, Protection::Guard, shutdown, |process| process.envs(environment));
+        let command = self.duties.workload.command();
+        self.job.start(&command, Protection::Guard, shutdown, |process| process.envs(environment));
     }
 
     fn stop_command(&mut self) -> &mut StopCommand {
@@ -202,7 +202,7 @@ impl<'a> Holding<'a> {
         let Some(command) = self.job.shutdown() else { return };
         if let Some(check) = &mut self.duties.check {
             if command.undisturbed_until(SURVIVAL_TIME).has_passed() {
-                if self.duties.group.is_some_and(Group::is_starting) {
+                if self.duties.workload.group().is_some_and(Group::is_starting) {
                     check.delay_start();
                 }
                 check.advance();
@@ -234,14 +234,14 @@ impl<'a> Holding<'a> {
 
     fn remove_addresses(&mut self, outcome: &TenureOutcome) {
         self.cause_of_loss = self.renewer.cause_of_loss();
-        if self.duties.command.is_empty() {
+        if !self.duties.workload.has_program() {
             announce_end(self.name, &outcome.end, &self.cause_of_loss);
         }
         if let (Some(stop_command), Some(command)) = (self.duties.stop_command.take(), self.job.shutdown())
             && outcome.hindrance.is_none()
         {
             // The user does not write a group's stop command, and so needs no advice about it.
-            stop_command.report_success(command.was_killed() && self.duties.group.is_none());
+            stop_command.report_success(command.was_killed() && self.duties.workload.group().is_none());
         }
         if let Some(addresses) = self.duties.addresses {
             addresses.remove();

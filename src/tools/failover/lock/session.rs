@@ -3,7 +3,6 @@
 //! A command runs at most once. The process queues again if it has only addresses, or if it has passed the lock on
 //! before its command had started.
 
-use std::ffi::OsString;
 use std::time::Duration;
 
 use crate::client::Client;
@@ -37,8 +36,6 @@ const ADDRESS_CHECK_TIME_MIN: Duration = Duration::from_secs(1);
 struct Session<'a> {
     arguments: &'a Lock,
     workload: &'a Workload,
-    /// The command line of the workload.
-    command: &'a [OsString],
     ttl: Duration,
     addresses: Option<&'a AddressKeeper>,
     ranking: Option<&'a Ranking>,
@@ -62,17 +59,9 @@ impl Lock {
         start_log_writer();
 
         let ttl = self.ttl(workload);
-        let command = &workload.command();
         let addresses = self.floating.start(&client, ttl, signals)?;
-        let session = Session {
-            arguments: self,
-            workload,
-            command,
-            ttl,
-            addresses: addresses.as_ref(),
-            ranking,
-            signals,
-        };
+        let session =
+            Session { arguments: self, workload, ttl, addresses: addresses.as_ref(), ranking, signals };
         match workload {
             Workload::Addresses => session.serve_addresses(client),
             Workload::Command { words, .. } => {
@@ -133,7 +122,7 @@ impl<'a> Session<'a> {
 
             let check =
                 arguments.health.start(self.check_time(), arguments.check_start, "stopping the command");
-            let duties = Duties { group: self.workload.group(), check, ..self.duties() };
+            let duties = Duties { check, ..self.duties() };
             let next_client = client.sibling();
             let ending = Holding::begin(&arguments.key, lock, client, worker, duties, signals).run();
             if ending.job.shutdown().is_some() {
@@ -156,17 +145,18 @@ impl<'a> Session<'a> {
         }
         Duties {
             addresses: self.addresses,
-            command: self.command,
+            workload: self.workload,
             grace: self.arguments.grace,
             stop_command,
             ranking: self.ranking,
             release_timeout,
-            ..Duties::default()
+            check: None,
+            standby_check: None,
         }
     }
 
     fn stop_command(&self) -> Option<StopCommand> {
-        Some(StopCommand::new(self.workload.stop_script()?, self.ttl))
+        Some(StopCommand::new(self.workload.stop_command()?, self.ttl))
     }
 
     /// The default interval and timeout of a health check.
@@ -248,7 +238,7 @@ impl<'a> Session<'a> {
             // The client is copied again, because the wait may have switched it to a better node.
             return Err(Holders::new(client.another(), &lock).busy(client.timeout()));
         }
-        holders.announce_grant(&arguments.key, self.workload.stop_script().is_some() && is_attended());
+        holders.announce_grant(&arguments.key, self.workload.stop_command().is_some() && is_attended());
         Ok((deferral.expect("a grant follows a write"), lock))
     }
 }

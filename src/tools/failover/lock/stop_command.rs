@@ -1,9 +1,10 @@
-//! Runs the shell command of `--stop`, and tells the user of its failures.
+//! Runs the stop command of `--stop` or of a group, and tells the user of its failures.
 
 use std::time::Duration;
 
 use rustix::process::getpid;
 
+use crate::common::os::launch::Stream;
 use crate::tools::failover::rules::StopSchedule;
 use crate::tools::failure::Failure;
 use crate::tools::process::job::Job;
@@ -11,9 +12,9 @@ use crate::tools::process::script::{Run, RunFailure};
 use crate::tools::process::signals::Signals;
 use crate::tools::terminal::output::{is_attended, warn};
 
-/// The shell command of `--stop`, with its current run.
+/// A stop command, with its current run.
 pub(super) struct StopCommand {
-    script: String,
+    words: Vec<String>,
     timeout: Duration,
     run: Option<Result<Run, RunFailure>>,
     /// Why the last run has failed, until that is reported.
@@ -22,9 +23,9 @@ pub(super) struct StopCommand {
 }
 
 impl StopCommand {
-    pub(super) fn new(script: String, ttl: Duration) -> StopCommand {
+    pub(super) fn new(words: Vec<String>, ttl: Duration) -> StopCommand {
         StopCommand {
-            script,
+            words,
             timeout: StopSchedule::new(ttl).timeout(),
             run: None,
             failure: None,
@@ -54,7 +55,8 @@ impl StopCommand {
     }
 
     pub(super) fn start(&mut self) {
-        self.run = Some(Run::start(&self.script, self.timeout));
+        let words: Vec<&str> = self.words.iter().map(String::as_str).collect();
+        self.run = Some(Run::start_program(&words, self.timeout, |process| process.stdout(Stream::Null)));
     }
 
     /// Times the current run out. Unless it has exited, `take_result` then kills it and reports a failure.

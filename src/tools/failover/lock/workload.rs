@@ -37,12 +37,14 @@ impl Workload {
         }
     }
 
-    /// The shell command that must succeed before the lock is released.
-    pub(super) fn stop_script(&self) -> Option<String> {
+    /// The command line that must succeed before the lock is released.
+    pub(super) fn stop_command(&self) -> Option<Vec<String>> {
         match self {
             Workload::Addresses => None,
-            Workload::Command { stop_script, .. } => stop_script.clone(),
-            Workload::Group(group) => Some(group.stop_script()),
+            Workload::Command { stop_script, .. } => {
+                Some(["sh", "-c", stop_script.as_ref()?].map(String::from).to_vec())
+            }
+            Workload::Group(group) => Some(group.stop_command()),
         }
     }
 

@@ -87,7 +87,7 @@ pub struct FloatingAddresses {
 }
 
 /// The context of one pass over the floating addresses, with the kernel's list of addresses from its start.
-struct Step<'a> {
+struct AddressPass<'a> {
     host: &'a dyn Host,
     network: &'a mut dyn Network,
     report: &'a mut dyn FnMut(IpAddr, AddressEvent),
@@ -133,7 +133,7 @@ impl FloatingAddresses {
     ) -> Result<Vec<(IpAddr, Interface)>, Obstacle> {
         let assigned = network.addresses().map_err(|error| failed("list the addresses", &error))?;
         // A running process may have the addresses with a longer TTL.
-        let mut step = Step { host, network, report: &mut |_, _| {}, assigned, ttl: Duration::MAX };
+        let mut step = AddressPass { host, network, report: &mut |_, _| {}, assigned, ttl: Duration::MAX };
         let mut found = Vec::new();
         for floating in &self.addresses {
             found.push((floating.address, step.find_interface(floating, self.interface_name.as_deref())?));
@@ -153,7 +153,7 @@ impl FloatingAddresses {
         let begun = host.now();
         self.look_at = begun + LOOK_INTERVAL;
         let assigned = network.addresses().map_err(|error| failed("list the addresses", &error))?;
-        let mut step = Step { host, network, report, assigned, ttl: self.ttl };
+        let mut step = AddressPass { host, network, report, assigned, ttl: self.ttl };
 
         // One address with an obstacle must not keep the others from their removal or their refresh.
         let mut result = Ok(());
@@ -181,7 +181,7 @@ impl FloatingAddresses {
     }
 }
 
-impl Step<'_> {
+impl AddressPass<'_> {
     /// Whether an address looks like one that Keva has added: a full-length prefix, deprecated, and a lifetime below
     /// the TTL.
     fn is_floating(&self, assigned: &AssignedAddress) -> bool {

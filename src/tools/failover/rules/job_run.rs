@@ -11,7 +11,7 @@ use crate::client::call::{Call, Client};
 use crate::client::error::{Error, ErrorKind, if_condition_met};
 use crate::client::host::{BootTime, Host};
 use crate::client::keys::{Put, Written};
-use crate::client::lock::{LAST_RELEASE_TIMEOUT, LockKey, RELEASE_TIMEOUT, own_name, send_lock_write};
+use crate::client::lock::{LockKey, RELEASE_TIMEOUT, own_name, send_lock_write, withdraw};
 use crate::client::transaction::{Condition, Operation, transaction};
 use crate::client::transport::request::Prepared;
 use crate::common::config::units::show_duration_ms;
@@ -130,7 +130,7 @@ impl JobRun {
             return result;
         }
 
-        match self.withdraw(call.client, &mut write) {
+        match withdraw(call, &mut write, self.keys().map(|key| &*key)) {
             Ok(()) => result,
             Err(error) => Err(result.err().unwrap_or(error).after_possible_write()),
         }
@@ -173,19 +173,6 @@ impl JobRun {
         }
         self.revision = self.period_key.revision;
         Ok(true)
-    }
-
-    /// Undoes `write`, which may have created the keys. If this fails, the keys expire.
-    fn withdraw(&mut self, client: &mut Client, write: &mut Prepared) -> Result<(), Error> {
-        // A slow node may still hold the write, and apply it after the release. Once a retry has a reply, the cluster
-        // knows the idempotency key, and the late copy has no effect.
-        let retried = client.call().in_same_cluster().within(RELEASE_TIMEOUT).send(write);
-        let timeout = if retried.is_ok() { RELEASE_TIMEOUT } else { LAST_RELEASE_TIMEOUT };
-        for key in self.keys() {
-            key.release(&mut client.call().within(timeout))?;
-        }
-        if_condition_met(retried?.success())?;
-        Ok(())
     }
 
     /// When [`JobRun::keep`] is due.

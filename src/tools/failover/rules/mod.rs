@@ -4,7 +4,6 @@
 //! |---|---|
 //! | `tenure` | in which order a command stops, its addresses go, and the lock is released |
 //! | `stop` | when the stop command runs, and which run allows the release |
-//! | `health` | when a check is due, and when the service is sick |
 //! | `addresses`, `subnet` | when floating addresses come and go, and on which interface |
 //! | `standby`, `preference` | when a host waits in the queue, and when the preferred one claims the lock |
 //! | `ranking` | whether a holder must give way |
@@ -14,7 +13,6 @@
 //! | `installation` | what an installation changes in its host's record |
 
 mod addresses;
-mod health;
 mod holder_status;
 mod installation;
 mod job_keys;
@@ -32,8 +30,6 @@ mod tenure_tests;
 
 pub(crate) use self::addresses::ADDRESS_TTL_MIN;
 pub use self::addresses::{AddressEvent, FloatingAddresses, Obstacle};
-pub(crate) use self::health::CheckOutcome;
-pub use self::health::Health;
 pub(crate) use self::installation::Installation;
 pub(crate) use self::job_keys::JobLease;
 pub use self::job_keys::{JOB_LEASE_TTL, JobPlan};

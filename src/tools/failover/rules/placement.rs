@@ -407,7 +407,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::client::fake_host::{A, FakeHost, Step};
+    use crate::client::fake_host::{A, FakeHost, ScriptedReply};
     use crate::common::services::folder_of;
     use crate::tools::reporting::rules::Roster;
 
@@ -436,7 +436,7 @@ mod tests {
             let host = FakeHost::default();
             host.world()
                 .steps
-                .push_back(Step::reply(200, r#"{"succeeded": true, "revision": 2, "results": []}"#));
+                .push_back(ScriptedReply::reply(200, r#"{"succeeded": true, "revision": 2, "results": []}"#));
             let result =
                 placement.set_marks(&mut host.client(&[]).call(), &looping, &looping.roster.hosts["web1"]);
             assert_eq!(result, Ok(true));
@@ -482,7 +482,7 @@ mod tests {
         placement.marks = Some(own.record.marks.clone());
 
         let host = FakeHost::default();
-        host.world().steps.push_back(Step::reply(0, ""));
+        host.world().steps.push_back(ScriptedReply::reply(0, ""));
         let result = placement.set_marks(&mut host.client(&[]).call(), &before, own);
         assert_eq!(result.map_err(|error| error.kind), Err(ErrorKind::Unknown));
 

@@ -235,7 +235,8 @@ impl Watch {
             [("KEVA_EVENT", change.kind.name()), ("KEVA_KEY", key), ("KEVA_REVISION", &revision)];
 
         let exit = Job::run(&self.command, signals, |process| process.envs(environment).stdin(input))?;
-        let Err(Failure { code, .. }) = exit.result() else { return Ok(None) };
+        let Err(failure) = exit.result() else { return Ok(None) };
+        let code = failure.code();
         let subject = match &change.key {
             Some(key) => format!("\"{key}\""),
             None => format!("the event {}", change.kind.name()),
@@ -249,7 +250,8 @@ impl Watch {
         let revision = set.revision.to_string();
         let exit =
             Job::run(&self.command, signals, |process| process.env("KEVA_REVISION", &revision).stdin(input))?;
-        let Err(Failure { code, .. }) = exit.result() else { return Ok(None) };
+        let Err(failure) = exit.result() else { return Ok(None) };
+        let code = failure.code();
         Ok(Some(format!("the command failed at revision {revision} ({code})")))
     }
 }

@@ -105,11 +105,12 @@ impl From<Error> for Failure {
 pub(crate) struct ListedKeys(pub(crate) Vec<Value>);
 
 impl ListingSink for ListedKeys {
+    type Line = ListedKey;
     type Error = Error;
 
     fn begin(&mut self, _revision: u64) {}
 
-    fn key(&mut self, _listed: &ListedKey, json: &str) {
+    fn key(&mut self, _listed: ListedKey, json: &str) {
         self.0.push(from_api(serde_json::from_str(json).expect("the client has parsed it")));
     }
 

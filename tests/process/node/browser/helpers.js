@@ -145,6 +145,11 @@
     };
   }
 
+  /** Turns off the time limits of requests. On a busy machine, axe-core blocks the page for longer than they are. */
+  function liftTimeLimits() {
+    AbortSignal.timeout = () => new AbortController().signal;
+  }
+
   function stallReads() {
     const send = window.fetch;
     window.fetch = (url, options) => {
@@ -218,6 +223,7 @@
     requests,
     refuse,
     answerWith,
+    liftTimeLimits,
     stallReads,
     faults,
   });

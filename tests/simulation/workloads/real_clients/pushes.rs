@@ -95,9 +95,9 @@ impl Job {
                 if !written.is_empty() {
                     host.mark(Mark::PushInterrupted);
                 }
-                host.report(Report::Error(failure.reason));
+                host.report(Report::Error(failure.to_string()));
             }
-            Err(failure) => host.report(Report::Error(failure.reason)),
+            Err(failure) => host.report(Report::Error(failure.to_string())),
         }
     }
 }

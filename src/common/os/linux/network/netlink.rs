@@ -1,4 +1,7 @@
 //! Reads interfaces, and reads and changes addresses: see rtnetlink(7). Numbers are in the host's byte order.
+//!
+//! It parses only the attributes that Keva needs. `netlink-packet-route` 1.0 parses all, and refuses a whole interface
+//! if one is unusual, such as an alias that is not UTF-8. That host could then take no address.
 
 use std::ffi::c_int;
 use std::io;

@@ -308,7 +308,7 @@ mod tests {
             let plan = once.plan(Timestamp::UNIX_EPOCH);
             once.run_if_first(host.client(&[A]), &plan, Some(&run), &signals).expect_err("nothing runs")
         };
-        assert_eq!(failure(BootTime::NEVER).code, EXIT_NOT_FOUND);
-        assert!(failure(BootTime::now()).reason.contains("long after the period today"));
+        assert_eq!(failure(BootTime::NEVER).code(), EXIT_NOT_FOUND);
+        assert!(failure(BootTime::now()).to_string().contains("long after the period today"));
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use keva::client::host::BootTime;
-use keva::tools::failover::rules::Health;
+use keva::tools::process::health::Health;
 
 use super::holding::Holding;
 use super::keeper::Keeper;

@@ -8,9 +8,10 @@ use keva::client::Client;
 use keva::client::host::{BootTime, Host as _};
 use keva::client::lock::{Deadlines, Holder, LockKey, RELEASE_TIMEOUT};
 use keva::tools::failover::rules::{
-    Candidate, Health, Obstacle, Preference, Ranking, RenewerStage, Standby, StandbyEvent, StopSchedule,
-    Tenure, TenureOptions, WaitEnd,
+    Candidate, Obstacle, Preference, Ranking, RenewerStage, Standby, StandbyEvent, StopSchedule, Tenure,
+    TenureOptions, WaitEnd,
 };
+use keva::tools::process::health::Health;
 
 use super::holding::{Errand, Holding};
 use super::keeper::Keeper;

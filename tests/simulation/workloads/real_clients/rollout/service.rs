@@ -10,7 +10,7 @@ use keva::client::watch::{KeySet, Values};
 use keva::client::{Client, Error};
 use keva::common::rollout::{Member, REPORT_TTL};
 use keva::tools::deliver::rules::{
-    self as protocol, Fault, FaultKind, HostState, Participant, ROLLOUT_LOCK_TTL, Service, Step, Test,
+    self as protocol, Fault, FaultKind, HostState, Participant, ROLLOUT_LOCK_TTL, Service, ServiceStep, Test,
 };
 
 use super::spread::Load;
@@ -132,7 +132,7 @@ struct SimService<'a> {
     reporter: Client,
     renews_at: u64,
     /// The last step, and when it has its result.
-    running: Option<(Step, u64)>,
+    running: Option<(ServiceStep, u64)>,
     turn: TurnRecord,
     /// This process has had the keys that the host has kept.
     knows_kept: bool,
@@ -194,12 +194,12 @@ impl SimService<'_> {
     }
 
     /// Most trials end before the lock is renewed, so that only the confirmation can notice a firewall rule.
-    fn draw_duration_us(&mut self, step: &Step) -> u64 {
+    fn draw_duration_us(&mut self, step: &ServiceStep) -> u64 {
         let mean_us = match step {
-            Step::Try(_) if self.rng.u32(..8) == 0 => 3_000_000,
-            Step::Try(_) | Step::GoBack(_) => 300_000,
-            Step::Test(_) => 100_000,
-            Step::Adopt(_) | Step::Keep => 20_000,
+            ServiceStep::Try(_) if self.rng.u32(..8) == 0 => 3_000_000,
+            ServiceStep::Try(_) | ServiceStep::GoBack(_) => 300_000,
+            ServiceStep::Test(_) => 100_000,
+            ServiceStep::Adopt(_) | ServiceStep::Keep => 20_000,
         };
         1 + exponential(&mut self.rng, mean_us)
     }
@@ -244,19 +244,19 @@ impl SimService<'_> {
         passes
     }
 
-    fn finish(&mut self, step: Step) -> Result<(), Fault> {
+    fn finish(&mut self, step: ServiceStep) -> Result<(), Fault> {
         match step {
-            Step::Adopt(set) => {
+            ServiceStep::Adopt(set) => {
                 require(set.values == self.server.lock().kept, "the files differ")?;
                 if self.has_broken_service && self.is_broken() {
                     self.host.mark(Mark::UndoFoundBrokenHost);
                 }
                 Ok(())
             }
-            Step::Test(test) => require(self.passes(test), "the host is sick"),
-            Step::Try(_) => self.check_trial(),
-            Step::Keep => self.keep(),
-            Step::GoBack(fault) => self.go_back(Mark::TrialLostCluster, fault),
+            ServiceStep::Test(test) => require(self.passes(test), "the host is sick"),
+            ServiceStep::Try(_) => self.check_trial(),
+            ServiceStep::Keep => self.keep(),
+            ServiceStep::GoBack(fault) => self.go_back(Mark::TrialLostCluster, fault),
         }
     }
 
@@ -321,13 +321,15 @@ fn require(is_true: bool, reason: &str) -> Result<(), Fault> {
 }
 
 impl Service for SimService<'_> {
-    fn begin(&mut self, step: Step) {
-        let ends_trial = matches!(step, Step::Keep | Step::GoBack(_));
+    fn begin(&mut self, step: ServiceStep) {
+        let ends_trial = matches!(step, ServiceStep::Keep | ServiceStep::GoBack(_));
         assert!(ends_trial || self.server.lock().placed.is_none(), "a host begins {step:?} during its trial");
 
         match &step {
-            Step::Adopt(set) => self.turn = TurnRecord { revision: set.revision, ..TurnRecord::default() },
-            Step::Try(set) => self.place(set),
+            ServiceStep::Adopt(set) => {
+                self.turn = TurnRecord { revision: set.revision, ..TurnRecord::default() }
+            }
+            ServiceStep::Try(set) => self.place(set),
             _ => {}
         }
         let ends_at = self.host.true_time() + self.draw_duration_us(&step);

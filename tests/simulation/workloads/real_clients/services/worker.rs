@@ -9,9 +9,10 @@ use keva::client::lock::{Admission, Deadlines, Holder, LockKey};
 use keva::client::{Client, Error};
 use keva::common::services::Reason;
 use keva::tools::failover::rules::{
-    Candidate, Health, Preference, RANK_POLL_INTERVAL, Ranking, RenewerStage, Standby, StandbyEvent, Tenure,
+    Candidate, Preference, RANK_POLL_INTERVAL, Ranking, RenewerStage, Standby, StandbyEvent, Tenure,
     TenureEnd, TenureFacts, TenureOptions, TenureStep, WaitEnd, Yielding,
 };
+use keva::tools::process::health::Health;
 use keva::tools::process::shutdown::{ExitCause, ExitSignal, Remains};
 
 use super::leftovers::Leftovers;

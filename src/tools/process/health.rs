@@ -101,6 +101,12 @@ impl Health {
         CheckOutcome::Sick
     }
 
+    /// Makes the service sick without further checks.
+    pub(crate) fn fall_sick(&mut self) {
+        self.stage = HealthStage::Sick;
+        self.failures = self.failures_max;
+    }
+
     /// Moves the first check to `due_at`. Failures before the first success are ignored for `start_time` from then.
     pub(crate) fn delay_start(&mut self, due_at: BootTime, start_time: Duration) {
         self.due_at = due_at;
