@@ -8,7 +8,6 @@ use support::caller::Caller;
 use support::cluster::{Cluster, ClusterOptions, report};
 use support::launch;
 
-use crate::admin::access;
 use crate::bulk::start;
 use crate::program::{keva, outcome, read, write};
 
@@ -103,7 +102,10 @@ fn keys_are_offered_folder_by_folder_and_options_only_after_a_dash() {
 }
 
 #[test]
+#[cfg(feature = "tls")]
 fn tokens_are_offered_only_with_a_file_that_the_line_names() {
+    use crate::admin::access;
+
     let cluster = access::start(ClusterOptions::new(1));
     access::succeed(&cluster, "access add root");
     access::succeed(&cluster, "access add web --read app/");
