@@ -1,4 +1,7 @@
 //! `keva push --follow-links`: reads the file that a symbolic link leads to.
+//!
+//! A ConfigMap volume of Kubernetes consists of links. Its folder `..data` has the plain files, and can be
+//! pushed without this option.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read as _};

@@ -1,6 +1,9 @@
 //! The processes of the user's command. They get the signals of this process, and those that their [`Shutdown`] demands.
 //!
 //! This process adopts the orphans, so that it finds all descendants.
+//!
+//! Ctrl-Z reaches only the terminal's foreground job. Under the `timeout` command, it therefore needs
+//! `timeout --foreground`.
 
 use std::ffi::OsString;
 use std::fs::File;

@@ -3,6 +3,9 @@
 //! The kernel sets a file's change time (ctime) at each write, and no program can set it back. So a file with the same
 //! inode and change time has the same content, with one exception: a second write in the same tick of the clock. A file is
 //! therefore only remembered if its file system has shown a later change time before the file was read.
+//!
+//! A write through a memory map may not move the change time, so `--watch` can miss such an edit. A pull
+//! without `--watch` reads all files.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::Metadata;

@@ -1,4 +1,7 @@
 //! What a host reports about its part in a rollout.
+//!
+//! A failure is remembered only by the process and by the stop key. If the operator deletes that key, and
+//! `keva` then restarts, the host no longer reports the failure.
 
 use serde::{Deserialize, Serialize};
 

@@ -140,6 +140,7 @@ pub(super) fn join_printably(
 }
 
 /// The filter `urlencode`. Unlike the engine's version, it also encodes a slash, which would end a password in a URL.
+/// It takes no map.
 fn url_encode(state: &State<'_, '_>, value: &Value) -> Result<Value, Error> {
     require_defined(state, value)?;
     let text = text_of(value)?;
@@ -150,7 +151,8 @@ fn url_encode(state: &State<'_, '_>, value: &Value) -> Result<Value, Error> {
 }
 
 /// The filter `tojson`. The engine's version would print an undefined value as `null`, and would check the template's
-/// work limit only after it has allocated the memory.
+/// work limit only after it has allocated the memory. Here the indent is a number, so `tojson(true)` indents
+/// by one space, and not by two.
 fn to_json(state: &State<'_, '_>, value: &Value, indent: Option<u8>, named: Kwargs) -> Result<Value, Error> {
     let indent = indent.or(named.get("indent")?);
     pay_for_json(state, value, indent.map_or(0, usize::from), 0)?;

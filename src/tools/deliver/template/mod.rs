@@ -2,6 +2,8 @@
 //!
 //! The template is a local file of the operator, but any writer of the prefix chooses the values. So a value
 //! is printed only if it cannot add a directive to the file, and no message quotes one.
+//!
+//! The newline after a `{% %}` tag is dropped, unless the tag ends with `+%}`.
 
 mod addresses;
 mod errors;

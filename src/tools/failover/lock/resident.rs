@@ -2,6 +2,10 @@
 //!
 //! When memory is short, the system drops the code that has not run lately, such as the code that stops the command.
 //! Reading it back from a busy SD card can take longer than the lock lasts.
+//!
+//! To see whether it works, run `grep VmLck /proc/PID/status` two seconds after the start. The number must
+//! exceed the size of the program. Outside systemd, `memlock` in `/etc/security/limits.conf` raises the
+//! limit.
 
 use std::thread;
 use std::time::Duration;
