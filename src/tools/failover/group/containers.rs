@@ -2,6 +2,18 @@
 //!
 //! A container belongs to its engine, and not to the unit that has started it. So it is outside the unit's control group,
 //! and only the unit's `ExecStopPost=` stops it in every case.
+//!
+//! The manual's unit for Docker Compose follows from that, and from how Compose behaves:
+//!
+//! - `ExecStart=` calls the plugin itself. Before Docker 25, `docker compose` does not pass a stop on.
+//! - With `KillMode=mixed` and no `ExecStop=`, Compose gets one signal, and gives each container its
+//!   `stop_grace_period`. A second signal makes it kill them. On a busy host, it rarely counts one signal
+//!   twice, and then logs `Killing`.
+//! - A container that is still starting is killed at a stop, with Compose 2.26 only after 90 seconds.
+//! - With `Requires=docker.service`, a crash of Docker can block the service.
+//! - A restart policy starts the containers on a standby after a power cut. Only new containers lose it.
+//! - Compose does not notice the exit of a container with `attach: false`.
+//! - Without `:nocopy`, creating a container can fail on a standby if its volume is on the group's disk.
 
 use crate::tools::failover::systemd::unit::Unit;
 use crate::tools::mistakes::delegated::{ClientCall, is_container_client};

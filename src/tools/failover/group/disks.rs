@@ -3,6 +3,10 @@
 //! A lock does not protect a shared disk: a host that was cut off or paused sends its pending writes when it returns.
 //! Only the storage can refuse them. The unit `keva-scsi@.service` arranges that, and this program knows only its name.
 //! For all other mounts, see `client/lock/mount_key.rs`.
+//!
+//! NFS is not fenced: a virtual machine that was paused can overwrite its successor's data. By its
+//! documentation, DRBD 9 refuses a former holder if it has its own quorum and a tiebreaker. That is not
+//! tested with Keva, so the operator must name such a mount with `--unfenced`.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,7 @@
 //! Finds the place of a group's wrapper in systemd's order of units, at a boot and at a shutdown.
+//!
+//! `install` derives that place from the members' `After=`, so it must be repeated when those change. An
+//! unlisted unit that starts between two members can stop before its users at a shutdown.
 
 use std::collections::BTreeSet;
 
