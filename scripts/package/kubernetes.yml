@@ -3,6 +3,8 @@
 #   keva secret keva.secret
 #   kubectl create secret generic keva --from-file=keva.secret
 #   kubectl apply -f kubernetes.yml
+#
+# The pods meet the "restricted" Pod Security Standard.
 apiVersion: v1
 kind: Service
 metadata:
@@ -45,6 +47,7 @@ spec:
   replicas: 3
   # The first pod cannot become ready without the others. With this policy, an update stops a pod even while another one is
   # down: apply changes as "Upgrade in Kubernetes" in keva help containers says.
+  # The disruption budget does not apply to updates.
   podManagementPolicy: Parallel
   # kube-proxy applies at most one change a second. It must be done with the new pod when the next one stops.
   minReadySeconds: 5
@@ -105,6 +108,7 @@ spec:
             # A new pod has a new address, and CoreDNS caches the old one for 30 seconds. The next pod must not stop earlier,
             # or all three names can lead to old addresses. minReadySeconds cannot ensure that: evictions ignore it, and so do
             # updates of parallel pods before Kubernetes 1.34.
+            # If your DNS caches for more than 30 seconds, raise this delay.
             initialDelaySeconds: 35
             periodSeconds: 5
             timeoutSeconds: 6

@@ -458,7 +458,8 @@ impl<S: NodeStorage> Node<S> {
         self.is_asked_to_stop || self.stop_by.is_some()
     }
 
-    /// Transfers leadership, finishes the requests in progress, and accepts no new ones.
+    /// Transfers leadership, finishes the requests in progress, and accepts no new ones. So a load balancer
+    /// should try the next node when a connection is refused, or closed without an answer.
     fn start_shutdown(&mut self) {
         self.stop_by = Some(self.now.after(SHUTDOWN_MS_MAX));
         self.scans.abort(&mut self.replica, &mut self.clients);
