@@ -38,19 +38,19 @@ export { KevaError, LockTimeout } from "./lib/errors.mjs";
 
 /**
  * @typedef {object} LockOptions
- * @property {number} [ttl] The time to live, in seconds.
+ * @property {number} [ttl] The time to live, in seconds: 30 by default.
  * @property {number | null} [wait] The longest wait for the lock, in seconds.
  * @property {number | null} [slots] How many clients can hold the lock at once.
- * @property {string} [value] It follows the holder's name in the lock's key.
- * @property {AbortSignal} [signal]
+ * @property {string} [value] Text for the readers of the lock's key, after HOST:PID:RANDOM and a space.
+ * @property {AbortSignal} [signal] Ends the wait, and leaves the queue. It also aborts the lock's own signal.
  */
 
 /**
  * @typedef {object} MappingOptions
  * @property {boolean} [stale] During an outage, the mapping may start with the keys of one node.
  * @property {string} [cache] The mapping saves its keys in this file, and may start with them.
- * @property {number} [fallbackAfter] How many seconds to wait for a majority before that.
- * @property {AbortSignal} [signal]
+ * @property {number} [fallbackAfter] How many seconds to wait for a majority before that: 2 by default.
+ * @property {AbortSignal} [signal] Closes the mapping.
  */
 
 /**
@@ -77,7 +77,7 @@ export { KevaError, LockTimeout } from "./lib/errors.mjs";
  * @property {Step} condition True in a transaction while the key is this holder's.
  * @property {number} fencingNumber The fencing token: the revision at which the lock was granted.
  * @property {AbortSignal} signal Aborts when the lock counts as lost, or when the caller's signal aborts.
- * @property {() => boolean} isHeld
+ * @property {() => boolean} isHeld Reads the clock, so it is right even directly after a pause or a suspend.
  */
 
 /**
@@ -87,11 +87,12 @@ export { KevaError, LockTimeout } from "./lib/errors.mjs";
  */
 
 /**
- * @typedef {object} TypedReads Each lookup returns its default only if the key does not exist.
+ * @typedef {object} TypedReads Each lookup returns its default only if the key does not exist. Spaces around
+ * a value are ignored. A value of another form throws a KevaError with the code "bad-value".
  * @property {<D>(key: string, defaultValue: D) => boolean | D} getBool True for true, yes, on and 1. False
- * for false, no, off, 0 and an empty value.
- * @property {<D>(key: string, defaultValue: D) => number | D} getInt
- * @property {<D>(key: string, defaultValue: D) => number | D} getFloat
+ * for false, no, off, 0 and an empty value. The letter case does not matter.
+ * @property {<D>(key: string, defaultValue: D) => number | D} getInt A decimal integer below 2^53.
+ * @property {<D>(key: string, defaultValue: D) => number | D} getFloat A finite number.
  * @property {(key: string, defaultValue: unknown) => any} getJson Each call returns new objects.
  */
 
@@ -100,10 +101,12 @@ export { KevaError, LockTimeout } from "./lib/errors.mjs";
  * @property {number} revision
  * @property {Error | undefined} error Why the keys get no updates, such as an outage or a removed token.
  * @property {() => ReadonlyMap<string, Buffer>} snapshot All keys at one revision. It never changes.
- * @property {() => boolean} isCurrent Whether a node has confirmed the keys in the last few seconds.
+ * @property {() => boolean} isCurrent Whether a node has confirmed the keys in the last 3 seconds (in rare
+ * cases up to 30). False during a large change.
  * @property {() => boolean} isStale Whether the keys are still those from one node or from the cache.
  * @property {(revision: number) => Promise<boolean>} waitForChange Waits until the mapping has another
- * revision. Returns false if the mapping is closed first.
+ * revision. Returns false if the mapping is closed first. A wait that loses a `Promise.race` continues, uses
+ * memory, and keeps the program from exiting. So in a loop with a timeout, reuse its promise.
  * @property {() => void} close
  */
 

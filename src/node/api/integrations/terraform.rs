@@ -8,7 +8,10 @@
 //!
 //! The user chooses the methods and addresses for locking. So the body tells a lock from a state, not the
 //! method. And `NAME/lock` and `NAME/unlock` are addresses of NAME's lock, unless they name a state
-//! themselves.
+//! themselves. So a backend block that was written for GitLab also works.
+//!
+//! OpenTofu before 1.10 names no lock in `force-unlock` either. The tools report a 401 as `requires auth`,
+//! and a 403 as `invalid auth`. Without a `username`, they do not send the password.
 
 use serde::Deserialize;
 

@@ -30,7 +30,17 @@ import { Watch } from "./watch.mjs";
 
 const LISTING_ATTEMPTS_MAX = 3; // Behind a proxy, a listing that has ended early can look like a whole answer.
 
-/** A client for one cluster, which retries and fails over between its nodes. */
+/**
+ * A client for one cluster, which retries and fails over between its nodes. `timeout` is in seconds for each
+ * call, and 30 by default. An unknown option of a method is a TypeError.
+ *
+ * The client keeps its connections, and runs 20 calls at a time. Further calls wait in its queue, and do not
+ * time out while that moves. A call's own `timeout` includes its time in the queue. Locks, watches and calls
+ * with `wait` bypass the queue.
+ *
+ * Certificates are always verified. With `caFile`, the client accepts only that CA, and checks the host name.
+ * For a cluster without tokens, give http:// addresses, and neither a token nor a CA.
+ */
 export class Keva {
   /** @param {string[]} nodes @param {{token?: string | null, caFile?: string, timeout?: number}} options */
   constructor(nodes, { token, caFile, timeout = 30, ...unknown } = {}) {
@@ -54,6 +64,13 @@ export class Keva {
   /**
    * Creates a client from an access file, and follows later changes of that file. The option `nodes` replaces
    * the nodes that the file names.
+   *
+   * If the file has a pinned key, the client accepts only the cluster's CA from the file, under any host
+   * name. Otherwise it also accepts the system's CAs, and checks the name. Name your own CA in
+   * NODE_EXTRA_CA_CERTS.
+   *
+   * If all nodes refuse a token that has worked before, a call waits up to `timeout` for the file to get a
+   * new one. A write that may have been applied is not repeated with a new token: it fails.
    * @param {string} path @param {{nodes?: string[], timeout?: number}} options
    */
   static fromAccessFile(path, { nodes = [], timeout, ...unknown } = {}) {
@@ -67,6 +84,8 @@ export class Keva {
 
   /**
    * Creates a client from KEVA_ACCESS_FILE and KEVA_ENDPOINT, as the keva command does.
+   *
+   * With neither variable, the client tries 127.0.0.1:8380.
    * @param {{timeout?: number}} options
    */
   static fromEnvironment({ timeout, ...unknown } = {}) {
@@ -90,6 +109,8 @@ export class Keva {
 
   /**
    * Writes the key, and returns the new revision.
+   *
+   * Text is stored as UTF-8. Parameters are those of the API, such as `ttl` or `if_absent`: see `request`.
    * @param {string} key @param {Value} value @param {RequestParameters} parameters
    */
   async put(key, value, parameters = {}) {
@@ -119,6 +140,22 @@ export class Keva {
 
   /**
    * Sends any request of the API except a watch. It tries the next node if one fails.
+   *
+   * `ttl`, `wait` and `timeout` are seconds, or text such as "1h". `ttl` can also be "keep". `timeout`
+   * replaces that of the client. True sets a flag, and false leaves it out. A condition that is null or
+   * undefined is an error, so a write never loses its condition. The node refuses an unknown parameter.
+   *
+   * The next node is tried after no answer, after an answer without Keva's headers, and after a status such
+   * as 401 or 503. A read waits for a silent node for half a second, and a write for at most 7 seconds. A
+   * refusal that every node would repeat is a KevaError at once: for example 412, 304 after a wait, or the
+   * code "over-quota".
+   *
+   * Each retry of a write has the same Idempotency-Key, so the cluster applies it once. The retries of a
+   * write with an unknown outcome end after 5 minutes. A call outlasts `timeout` only while it waits, is
+   * queued, or transfers data. With a `timeout` of 0, it makes one attempt of up to 7 seconds.
+   *
+   * The client switches to another cluster only if its own does not answer, and never to one that began
+   * empty. A held lock never switches.
    * @param {string} method @param {string} path @param {Value | null} body @param {RequestParameters} parameters
    */
   async request(method, path, body = "", parameters = {}) {
@@ -140,6 +177,8 @@ export class Keva {
 
   /**
    * The keys that begin with `prefix`, sorted, as they were at one revision.
+   *
+   * It reads all of them first, up to 256 MiB of JSON.
    * @param {string} prefix @param {CallOptions} options @returns {AsyncGenerator<Item, void, void>}
    */
   async *list(prefix = "", { timeout, ...unknown } = {}) {
@@ -171,6 +210,11 @@ export class Keva {
 
   /**
    * Runs `then` if all conditions are true, and else `otherwise`. A value may be text or bytes.
+   *
+   * A false condition is no error. To require that the items of a `list` are unchanged, give a condition with
+   * `prefix`, their highest revision (or 0) as `rev`, and their number as `count`.
+   *
+   * A field of a condition is ignored if it is undefined. If that leaves nothing to test, the call fails.
    * @param {Step[]} conditions @param {Step[]} then @param {Step[]} otherwise @param {CallOptions} options
    * @returns {Promise<Outcome>}
    */
@@ -200,6 +244,12 @@ export class Keva {
   /**
    * Watches a key or a prefix for the changes after the revision `since`. Without `since`, the events are
    * "reset", a "put" for each key, "sync", and then the changes.
+   *
+   * The watch fails if no node answers at its start, or if the cluster refuses it. It outlasts any later
+   * outage, and warns once after 10 seconds.
+   *
+   * It connects only when the loop asks for the first event. To end it, leave the loop, or abort `signal`:
+   * the loop then throws.
    * @param {({key: string, prefix?: undefined} | {prefix: string, key?: undefined})
    *   & {since?: number, signal?: AbortSignal}} options
    * @returns {AsyncGenerator<WatchEvent, void, void>}
@@ -217,6 +267,18 @@ export class Keva {
 
   /**
    * Reads the keys that begin with `prefix`, and keeps them up to date until it is closed.
+   *
+   * End the prefix of a folder with a slash: with "app/flags", the key "app/flags/dark" is called "/dark".
+   * The changes of one write, or of one large change, become visible together. A new mapping waits for the
+   * end of a large change, and fails after `timeout` with the code "unfinished-change". An open mapping does
+   * not keep the program from exiting.
+   *
+   * With `stale` and `cache`, the higher revision wins. A refused token is no outage, so the mapping then
+   * fails.
+   *
+   * Give each prefix and cluster its own cache, in a folder that exists. It cannot be the cache of "keva
+   * env". Changes are saved at most once a second, and at the end. A problem with the file is only a warning.
+   * The file is not encrypted. It is no backup: the current keys replace it, even if there are none.
    * @param {string} prefix @param {MappingOptions} options @returns {Promise<LiveMapping>}
    */
   async mapping(prefix, { stale = false, cache, fallbackAfter = FALLBACK_SECONDS, signal, ...unknown } = {}) {
@@ -238,6 +300,22 @@ export class Keva {
 
   /**
    * Waits in the lock's queue for up to `wait` seconds, and holds the lock until `work` has ended.
+   *
+   * It is the same lock as that of "keva lock", and is not reentrant. The lock of a dead holder expires after
+   * `ttl` seconds, at least 1. Make that longer than ten round trips to a node plus one leader election. The
+   * lock counts as lost after two thirds of `ttl` without a renewal. A loss throws no error, and does not
+   * stop your code. It aborts `lock.signal`. A forward step of the system's clock counts as time without a
+   * renewal.
+   *
+   * After `wait`, the call fails with LockTimeout, or with KevaError during an outage. Without `wait`, it
+   * outlasts any outage once it has reached a node. A frozen waiter stays in the queue. If it gets the lock,
+   * the next waiter must wait for `ttl`.
+   *
+   * Give all clients the same `slots`: the client does not check that, and a holder without slots does not
+   * exclude one with them. Fencing numbers do not work with slots.
+   *
+   * The client installs no signal handler, so SIGTERM and Ctrl-C end a program without a release, unless you
+   * handle them.
    * @template T
    * @param {string} name @param {LockOptions} options @param {(lock: Lock) => T | Promise<T>} work
    * @returns {Promise<T>}
@@ -275,6 +353,10 @@ export class Keva {
 
   /**
    * Writes the key, keeps it alive until `work` has ended, and deletes it.
+   *
+   * After a crash, the key expires within `ttl` seconds, at least 1. Only the first write can fail. Later,
+   * the client outlasts any outage, and writes the key again if it is gone. This is not a lock: it replaces
+   * any value, and the client that began last wins.
    * @template T
    * @param {string} key @param {Value} value @param {{ttl?: number}} options
    * @param {(held: HeldKey) => T | Promise<T>} work @returns {Promise<T>}

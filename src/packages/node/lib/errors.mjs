@@ -7,7 +7,10 @@ const LASTING_MS = 10_000; // A watch or a waiter that fails for this time gives
 /**
  * A call has failed: the cluster refused it, or no node answered in time. `status` is the HTTP status, or 0
  * without an answer. `code` is the name of the error, or empty. If `maybeApplied` is true, the write may have
- * taken effect despite the error.
+ * taken effect despite the error. After a timeout, the message has the last error of each node, and `status`
+ * is that of the last attempt.
+ *
+ * `postMessage` drops these fields, so a worker thread must send `maybeApplied` separately.
  */
 export class KevaError extends Error {
   /** @param {Map<string, string>} errors @param {number} status @param {boolean} maybeApplied */

@@ -39,7 +39,15 @@ KEYS_PATH = "/v1/storage/keys"
 class Keva:
     """A client for one cluster, which retries and fails over between `nodes`.
 
-    Threads may share it, and other processes may get a copy. `timeout` is in seconds, for each call.
+    Threads may share it, and other processes may get a copy. It works after a fork. `timeout` is in seconds,
+    for each call. Calls block: for an event loop, use `keva.aio`.
+
+    The client keeps its connections, and runs 20 calls at a time. Further calls wait in its queue, and do not
+    time out while that moves. A call's own `timeout` includes its time in the queue. Locks, watches and calls
+    with `wait` bypass the queue.
+
+    Certificates are always verified. With `ca_file`, the client accepts only that CA, and checks the host
+    name. For a cluster without tokens, give http:// addresses, and neither a token nor a CA.
     """
 
     def __init__(
@@ -102,6 +110,13 @@ class Keva:
         """Creates a client from an access file, and follows later changes of that file.
 
         `nodes` replace those that the file names.
+
+        If the file has a pinned key, the client accepts only the cluster's CA from the file, under any host
+        name. Otherwise it also accepts the system's CAs, and checks the name. Name your own CA in
+        SSL_CERT_FILE.
+
+        If all nodes refuse a token that has worked before, a call waits up to `timeout` for the file to get a
+        new one. A write that may have been applied is not repeated with a new token: it fails.
         """
         keva = cls([f"http://127.0.0.1:{DEFAULT_PORT}"], timeout=timeout)
         keva._access_file = _AccessFile(os.path.abspath(path), nodes)
@@ -110,7 +125,10 @@ class Keva:
 
     @classmethod
     def from_environment(cls, timeout: float = 30) -> Self:
-        """Creates a client from KEVA_ACCESS_FILE and KEVA_ENDPOINT, as the keva command does."""
+        """Creates a client from KEVA_ACCESS_FILE and KEVA_ENDPOINT, as the keva command does.
+
+        With neither variable, the client tries 127.0.0.1:8380.
+        """
         nodes = _split_list(os.environ.get("KEVA_ENDPOINT", ""))
         if path := os.environ.get("KEVA_ACCESS_FILE"):
             return cls.from_access_file(path, nodes, timeout)
@@ -124,7 +142,8 @@ class Keva:
     def put(self, key: str, value: Value, **parameters: Parameter) -> int:
         """Writes the key, and returns the new revision.
 
-        Parameters are those of the API, such as ttl=60 or if_absent=True.
+        Text is stored as UTF-8. Parameters are those of the API, such as ttl=60 or if_absent=True: see
+        `request`.
         """
         # A subclass may encode other values in `request`. But there, None would mean an empty value.
         if value is None or hasattr(value, "read") or isinstance(value, Iterator | bytearray | memoryview):
@@ -140,7 +159,24 @@ class Keva:
         return int(self.request("POST", key_path(key), b"", add=amount, **parameters).value)
 
     def request(self, method: str, path: str, body: Value | None = b"", **parameters: Parameter) -> Answer:
-        """Sends any request of the API except a watch. It tries the next node if one fails."""
+        """Sends any request of the API except a watch. It tries the next node if one fails.
+
+        `ttl`, `wait` and `timeout` are seconds, or text such as "1h". `ttl` can also be "keep". `timeout`
+        replaces that of the client. True sets a flag, and false leaves it out. A condition that is None is an
+        error, so a write never loses its condition. The node refuses an unknown parameter.
+
+        The next node is tried after no answer, after an answer without Keva's headers, and after a status
+        such as 401 or 503. A read waits for a silent node for half a second, and a write for at most 7
+        seconds. A refusal that every node would repeat is a KevaError at once: for example 412, 304 after a
+        wait, or the code "over-quota".
+
+        Each retry of a write has the same Idempotency-Key, so the cluster applies it once. The retries of a
+        write with an unknown outcome end after 5 minutes. A call outlasts `timeout` only while it waits, is
+        queued, or transfers data. With a `timeout` of 0, it makes one attempt of up to 7 seconds.
+
+        The client switches to another cluster only if its own does not answer, and never to one that began
+        empty. A held lock never switches.
+        """
         return self._send(self._prepare(method, path, body, parameters)).reply.answer
 
     def attempt(self, node: str, method: str, target: str, body: bytes, headers: dict[str, str]) -> Answer:
@@ -153,7 +189,10 @@ class Keva:
         return attempt.reply.answer
 
     def list(self, prefix: str = "", *, timeout: Parameter = None) -> Iterator[Item]:
-        """The keys that begin with `prefix`, sorted, as they were at one revision."""
+        """The keys that begin with `prefix`, sorted, as they were at one revision.
+
+        It reads all of them first, up to 256 MiB of JSON.
+        """
         yield from self._listing(prefix, timeout)
 
     def transaction(
@@ -164,7 +203,11 @@ class Keva:
         *,
         timeout: Parameter = None,
     ) -> Outcome:
-        """Runs `then` if all conditions are true, and else `otherwise`. A value may be text or bytes."""
+        """Runs `then` if all conditions are true, and else `otherwise`. A value may be text or bytes.
+
+        A false condition is no error. To require that the items of a `list` are unchanged, give a condition
+        with `prefix`, their highest revision (or 0) as `rev`, and their number as `count`.
+        """
         call = _transaction_call(conditions, then, otherwise)
         self._set_time_limit(call, timeout)
         answer = self._send(replace(call, queues=True)).reply.answer
@@ -181,6 +224,12 @@ class Keva:
         """Watches a key or a prefix for the changes after the revision `since`.
 
         Without `since`, the events are "reset", a "put" for each key, "sync", and then the changes.
+
+        The watch fails if no node answers at its start, or if the cluster refuses it. It outlasts any later
+        outage, and warns once after 10 seconds.
+
+        It connects during this call. To end it, leave its `with` block, or call `close`: `break` alone leaves
+        the connection open. An exception during the wait for an event also ends it.
         """
         watch = self._new_watch(key, prefix, since)
         watch._open_early()
@@ -196,8 +245,19 @@ class Keva:
     ) -> LiveMapping:
         """Reads the keys that begin with `prefix`, and keeps them up to date until it is closed.
 
+        End the prefix of a folder with a slash: with "app/flags", the key "app/flags/dark" is called "/dark".
+        The changes of one write, or of one large change, become visible together. A new mapping waits for the
+        end of a large change, and fails after `timeout` with the code "unfinished-change". An open mapping
+        does not keep the program from exiting.
+
         If no majority answers for `fallback_after` seconds, it may start with older keys: with `stale` from
-        one node, and with `cache` from that file, in which it saves its keys.
+        one node, and with `cache` from that file, in which it saves its keys. With `stale` and `cache`, the
+        higher revision wins. A refused token is no outage, so the mapping then fails.
+
+        Give each prefix and cluster its own cache, in a folder that exists. It cannot be the cache of "keva
+        env". Changes are saved at most once a second, and at the end. A problem with the file is only a
+        warning. The file is not encrypted. It is no backup: the current keys replace it, even if there are
+        none.
         """
         return LiveMapping(self, prefix, stale, cache, fallback_after)
 
@@ -213,12 +273,32 @@ class Keva:
     ) -> _LockBlock:
         """Returns a lock for a `with` block, which first waits in the queue for up to `wait` seconds.
 
-        With `slots`, that many clients can hold it at once. `value` follows the holder's name in the key.
+        It is the same lock as that of "keva lock", and is not reentrant. The lock of a dead holder expires
+        after `ttl` seconds, at least 1. Make that longer than ten round trips to a node plus one leader
+        election. The lock counts as lost after two thirds of `ttl` without a renewal. A loss raises no error,
+        and does not stop your code. It sets `lock.lost`, and calls `on_lost` in another thread.
+
+        After `wait`, the call fails with LockTimeout, or with KevaError during an outage. Without `wait`, it
+        outlasts any outage once it has reached a node. A frozen waiter stays in the queue. If it gets the
+        lock, the next waiter must wait for `ttl`.
+
+        With `slots`, that many clients can hold it at once. Give all clients the same `slots`: the client
+        does not check that, and a holder without slots does not exclude one with them. Fencing numbers do not
+        work with slots.
+
+        The key has HOST:PID:RANDOM, and then a space and `value`. A forked child does not hold its parent's
+        lock. The client installs no signal handler, so SIGTERM ends a program without a release, unless you
+        handle it.
         """
         return _LockBlock(self, name, ttl, wait, on_lost, slots, value)
 
     def hold(self, key: str, value: Value, ttl: float | timedelta = 30) -> HeldKey:
-        """Returns a key for a `with` block, which writes it, keeps it alive, and deletes it at the end."""
+        """Returns a key for a `with` block, which writes it, keeps it alive, and deletes it at the end.
+
+        After a crash, the key expires within `ttl` seconds, at least 1. Only the first write can fail. Later,
+        the client outlasts any outage, and writes the key again if it is gone. This is not a lock: it
+        replaces any value, and the client that began last wins.
+        """
         return HeldKey(self, key, value, ttl)
 
     def _prepare(

@@ -17,7 +17,8 @@ class KevaError(Exception):
     """A call has failed: the cluster refused it, or no node answered in time.
 
     `status` is the HTTP status, or 0 without an answer. `code` is the name of the error, or empty. If
-    `maybe_applied` is true, the write may have taken effect despite the error.
+    `maybe_applied` is true, the write may have taken effect despite the error. After a timeout, the message
+    has the last error of each node, and `status` is that of the last attempt.
     """
 
     def __init__(self, errors: dict[str, str], status: int, maybe_applied: bool, code: str = "") -> None:

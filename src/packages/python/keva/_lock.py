@@ -190,7 +190,10 @@ class Lock:
         self._release()
 
     def is_held(self) -> bool:
-        """Whether this process still holds the lock, as far as it knows. It sends no request."""
+        """Whether this process still holds the lock, as far as it knows. It sends no request.
+
+        It reads the clock, so it is right even directly after a pause or a suspend.
+        """
         if self._released.is_set() or self._process != os.getpid():
             return False
         if _now() >= self._since + self._ttl * 2 / 3:

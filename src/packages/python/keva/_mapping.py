@@ -35,7 +35,9 @@ SAVE_RETRY_SECONDS = 5
 class LiveMapping(_TypedReads):
     """A local, read-only copy of the keys below a prefix, which a watch keeps up to date.
 
-    Its keys do not include the prefix. In an outage or during a large push, it keeps their last values.
+    Its keys do not include the prefix. In an outage or during a large push, it keeps their last values. The
+    first lookup after a fork waits up to 2 seconds for the current keys, and then uses those from before the
+    fork.
     """
 
     def __init__(
@@ -115,12 +117,18 @@ class LiveMapping(_TypedReads):
         self.close()
 
     def snapshot(self) -> Mapping[str, bytes]:
-        """All keys at one revision. It never changes."""
+        """All keys at one revision. It never changes.
+
+        Use it in place of `dict(mapping)`. It has only bytes, and no typed lookups.
+        """
         self._restart_after_fork()
         return self._version.snapshot()
 
     def is_current(self) -> bool:
-        """Whether a node has confirmed the keys in the last few seconds."""
+        """Whether a node has confirmed the keys in the last few seconds.
+
+        It is false after 3 seconds without that (in rare cases up to 30), and during a large change.
+        """
         self._restart_after_fork()
         return not self._is_closed and not self._watch._marks and _now() < self._watch._current_until
 

@@ -21,7 +21,11 @@ _Parsed = TypeVar("_Parsed")
 
 
 class _TypedReads(Mapping[str, bytes]):
-    """The typed lookups of a mapping. Each returns `default` only if the key does not exist."""
+    """The typed lookups of a mapping. Each returns `default` only if the key does not exist.
+
+    Spaces around a value are ignored, and so is the case of a boolean. A value of another form raises a
+    KevaError with the code "bad-value".
+    """
 
     _prefix: str
 

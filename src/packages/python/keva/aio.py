@@ -134,7 +134,11 @@ class Keva:
         return await self._call(work, {"timeout": timeout})
 
     def watch(self, key: str | None = None, *, prefix: str | None = None, since: int = 0) -> Watch:
-        """Returns a watch for `async for`. In `async with`, it has each change since the block began."""
+        """Returns a watch for `async for`. In `async with`, it has each change since the block began.
+
+        Without `async with`, it connects only when the loop asks for the first event. Each watch has its own
+        connection and threads.
+        """
         return Watch(self.blocking._new_watch(key, prefix, since))
 
     async def mapping(
@@ -162,7 +166,8 @@ class Keva:
     ) -> _LockBlock:
         """Returns a lock for `async with`, or to decorate a coroutine function.
 
-        `on_lost` is called in the event loop.
+        `on_lost` is called in the event loop. A cancelled task leaves the queue, or releases the lock after
+        its block has ended. Each waiter has its own connection and threads, so let only a few tasks wait.
         """
         return _LockBlock(self.blocking.lock(name, ttl, wait, on_lost, slots=slots, value=value))
 
