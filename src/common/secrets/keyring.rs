@@ -24,6 +24,9 @@ pub(crate) const SECRETS_MAX: usize = 3;
 ///
 /// Nodes send with the first secret and accept all of them. So the cluster keeps working during a rolling
 /// restart, while some nodes have the new file and some the old one.
+///
+/// The nodes' TLS key changes when the old secret is deleted. curl then exits with 90 for an access file that
+/// lacks the new pin, and with 60 for an old `ca.pem`.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Keyring(Vec<Secret>);
 

@@ -1,4 +1,8 @@
 //! `keva restore`.
+//!
+//! A backup has neither the queues of locks nor recent changes. So in a new cluster, waiters queue again, and
+//! a watch gets a `reset` event and then all keys. The mark of a large change is not restored either: the
+//! restore warns that the change must be repeated.
 
 use std::io::{self, BufReader, IsTerminal as _};
 use std::path::{Path, PathBuf};

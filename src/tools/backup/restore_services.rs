@@ -9,6 +9,9 @@
 //! service with all its hosts or without any key, and a repeat completes it.
 //!
 //! A job gets its last result back whether it is installed before the restore or after it.
+//!
+//! A restored host is `gone` until it reports, or installs the job again. A job can be `late` until its next
+//! run. The number that the restore prints for scripts does not include hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -53,6 +53,8 @@ impl SavedTokens {
     }
 
     /// Stores the tokens in a running cluster. Root comes last, because storing it may revoke the client's own token.
+    ///
+    /// A token of the same name is replaced, but keeps a limit that the backup lacks. Other tokens stay.
     pub(crate) fn store(&self, client: &mut Client) -> Result<(), Failure> {
         let (root, others): (Vec<_>, Vec<_>) = self.tokens.iter().partition(|token| token.name == ROOT);
         for saved in others.into_iter().chain(root) {

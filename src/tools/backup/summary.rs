@@ -1,4 +1,10 @@
 //! How much data a backup has, and whether it can replace an older one.
+//!
+//! It cannot if it has less than half of the data, has lost all permanent keys, has a lower revision, or is
+//! from another cluster. Only amounts are compared, so entirely different keys can replace the lost ones.
+//!
+//! If the older backup has a permanent key, the loss of keys that expire within [`LASTING_TTL`] does not
+//! count. Otherwise all keys are compared, so their expiry can make the older backup stay.
 
 use std::fs::File;
 use std::io::{self, BufReader};

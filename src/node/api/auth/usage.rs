@@ -2,6 +2,10 @@
 //!
 //! The rights of a client point to its [`TokenUsage`], so a request with a valid token needs no lookup. The counts
 //! are only in memory, and start at 0 with the process.
+//!
+//! A token that is not in the table counts as unknown. That includes a token that was revoked before the
+//! process started, and the first request of a token that this node has not applied yet. Clients without a
+//! token, such as health checks, share one row.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
