@@ -254,6 +254,7 @@ fn print_table(client: &mut Client, query: &Query<'_>, filter: &mut Filter<'_>) 
 fn cells(change: &HistoryChange) -> [String; COLUMNS.len()] {
     let or_unknown = |cell: Option<String>| cell.unwrap_or_else(|| UNKNOWN.to_owned());
     let before = match &change.previous {
+        // The key's previous change is not recorded.
         Previous::Unknown => String::from("unknown"),
         Previous::Absent => UNKNOWN.to_owned(),
         Previous::NotKept { revision } => format!("revision {revision}, not kept"),

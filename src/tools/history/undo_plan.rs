@@ -1,5 +1,8 @@
 //! Turns the changes that an undo takes back into a [plan](crate::tools::bulk::plan), and leaves out the keys that it
 //! must not write.
+//!
+//! The history shows only the keys that the token may write. Any other key is therefore neither undone nor
+//! reported, and does not affect the exit code.
 
 use std::collections::BTreeMap;
 

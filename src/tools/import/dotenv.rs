@@ -3,6 +3,16 @@
 //! The format has no specification. This reader follows what shells, Docker Compose and the dotenv libraries
 //! agree on, and refuses a line where they do not and a guess could change a value. Unlike them, it never
 //! reads the environment or runs a command. Its errors quote no value, because values are often passwords.
+//!
+//! Lines end as in Unix or in Windows. A name has letters, digits, `_`, `.` and `-`.
+//!
+//! | line | value |
+//! |---|---|
+//! | `A=one two # comment` | `one two` |
+//! | `A= #fff` | empty: a `#` after a space begins a comment |
+//! | `A='text'` | the exact text, which may have several lines; a single quote is written as `'\''` |
+//! | `A="text"` | the text, in which `\n`, `\r`, `\t`, `\"`, `\$` and `\\` are escapes |
+//! | `A=$HOME` | refused; `$HOME` with `--force` |
 
 use crate::common::util::text::TextDefect;
 use crate::tools::import::entry::{Doubt, Entry, check_count};

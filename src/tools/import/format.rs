@@ -1,4 +1,8 @@
 //! Decodes a file, and chooses its reader: by `--format`, then by the name of the file, then by its content.
+//!
+//! Without a known name, a text that begins with `{` or `[` is JSON, and any other is a `.env` file. A
+//! `.properties` file that is known by its name loses the spaces at the ends of its lines. With
+//! `--format properties` it keeps them, exactly as in Java.
 
 use std::borrow::Cow;
 use std::ops::RangeInclusive;

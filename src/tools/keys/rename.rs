@@ -2,6 +2,8 @@
 //!
 //! A rename reads the keys, and then moves them in one transaction. That runs only if they are unchanged, and the new
 //! name is still free. Otherwise the rename begins again.
+//!
+//! Nothing reserves the old names, so a client that writes one afterwards creates that key again.
 
 use std::time::Duration;
 
