@@ -12,6 +12,9 @@
 //! another host is ready to take over. Nodes of the last release call a new key or state `unknown`, so the formats can
 //! only get new fields.
 //!
+//! A pause changes only the verdict. The time limit of a job keeps counting, and a restore brings no pause
+//! back.
+//!
 //! A service is `ok` only if the reports prove it. For a job that has not run yet, its installation is
 //! enough. A verdict shows a problem at once, without a grace period, because scripts use it to decide whether a host
 //! may reboot. It uses the wall clock, so no replicated state may depend on it.

@@ -40,12 +40,21 @@ pub struct ServicePause {
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[serde(rename_all = "kebab-case")]
 pub enum ServiceState {
+    /// Reports are missing, invalid or contradictory, as when no host has reported the run of a job's period.
     Unknown,
+    /// One host has failed twice within 15 minutes. The state ends by itself, at most 30 minutes after the
+    /// last failure. A job never has this state.
     Flapping,
+    /// No host is active. A job never has this state.
     Down,
+    /// The last run of a job has failed, was stopped or was killed, or a host is outdated.
     Failed,
+    /// A job has not succeeded within its limit.
     Late,
+    /// The service works, but a host needs repair or differs from the others. A service under a lock also has
+    /// this state while the cluster is degraded.
     Degraded,
+    /// The service works, perhaps on only one host.
     Ok,
     /// An operator has silenced the problems. No problem has this state.
     Paused,
@@ -97,9 +106,13 @@ pub enum HostState {
     Idle,
     /// The service runs, but without the newest values of its keys.
     Outdated,
+    /// The program has not passed its check yet, or the host waits until another one has released a disk.
     Starting,
     Stopping,
+    /// The check fails, the program is missing, or the last start has failed. A standby of a group is also
+    /// sick while it runs a member, lacks a unit, or misses the reservation of the active host.
     Sick,
+    /// The process has stopped reporting, or the host has not called its job within the job's limit.
     Gone,
 }
 

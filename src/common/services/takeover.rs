@@ -1,5 +1,8 @@
 //! Decides whether a host is proved to go on with a service after the loss of another host. Only such hosts count for
 //! `survives`. Each other one gets a remark with the reason.
+//!
+//! A proof holds for one command line, user and `/etc/machine-id`. It does not cover the program's file, so a
+//! replaced program goes unnoticed.
 
 use std::collections::BTreeSet;
 

@@ -14,6 +14,9 @@
 //! The other fields are the [`FileRights`] of one process, or zeros. The file is overwritten in place and never synced,
 //! so after a power cut it may be old, missing, empty or all zeros. An old hint is still true. A disk writes one sector
 //! as a whole, so any other content is damage. The node then starts without a hint, and reports that.
+//!
+//! The hint takes up to half a minute to reach the disk, so it does not protect later writes. Nor does it
+//! protect a write whose commit no surviving node has heard of.
 
 use std::io::{self, ErrorKind};
 

@@ -138,7 +138,8 @@ fn open_remains<D: Directory>(directory: D) -> Result<(LogStorage<D>, RemainingD
     }
 }
 
-/// Says how old the data is, so that the operator can compare it with a backup.
+/// Says how old the data is, so that the operator can compare it with a backup. The time is in UTC, by the
+/// clock of the former leader. That clock may have been wrong, so the revision decides.
 fn describe_age(storage: &impl Storage, state: Option<&Store>) -> String {
     let time = match state.and_then(|state| last_write_time(storage, state)) {
         Some(time_s) => format!("the last write here is from {}", time_text(time_s)),

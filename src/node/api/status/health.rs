@@ -90,6 +90,9 @@ pub fn render_ready(verbose: bool, reply: &Reply, view: &NodeView<'_>) -> Respon
 
 /// `GET /readyz?strict`: fails in the same cases as `keva status --strict`. Only `verbose` names nodes, because
 /// the request needs no token without it.
+///
+/// It can fail for a second after an election. Some problems, such as an expired certificate, show only on
+/// the node that has them. Without `strict`, the route succeeds even on a full disk.
 pub(super) fn check_cluster_health(verbose: bool, view: &NodeView<'_>) -> Result<(), Problem> {
     let Summary { text, failures_tolerated, problems, .. } = Summary::of(view);
     if failures_tolerated.is_some() && problems.is_empty() {

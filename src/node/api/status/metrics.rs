@@ -214,6 +214,8 @@ fn describe_requests(page: &mut Page, view: &NodeView<'_>) {
     page.gauge("keva_uncommitted_bytes", help, waiting.uncommitted_bytes);
 }
 
+/// The names of tokens are shown only to a token that may read all keys. A node that checks no tokens counts
+/// all clients as `anonymous`, and shows that to all.
 fn describe_tokens(page: &mut Page, rows: &[UsageRow]) {
     let mut describe = |name, metric_type, help, value: fn(&UsageRow) -> u64| {
         page.head(name, metric_type, help);

@@ -3,6 +3,9 @@
 //! Growth is refused as soon as the leader or a majority has only its reserved disk space left, because deletions need
 //! that space. Small locks are the exception, so that a service can still fail over to another host. They get a
 //! budget, so that even a flood of them leaves most of the reserve free.
+//!
+//! The reserve is space in files that exist already. ZFS, and btrfs with snapshots, need free space even to
+//! overwrite a file, so a full disk can stop a node there.
 
 use crate::common::util::time::Millis;
 use crate::node::raft::message::Trouble;
