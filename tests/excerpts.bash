@@ -141,21 +141,21 @@ copy-clients         src/help/clients.md       sh       keva help clients > clie
 python-hello         src/help/clients.md       python   # hello.py
 python-flags         src/help/clients.md       python   # flags.py
 python-leader        src/help/clients.md       python   # leader.py
-python-follow        src/help/clients.md       python   # follow.py
-python-fenced        src/help/clients.md       python   # fenced.py
+python-follow        src/help/client-recipes.md python   # follow.py
+python-fenced        src/help/client-recipes.md python   # fenced.py
 python-settings      src/help/clients.md       python   # settings.py
-python-register      src/help/clients.md       python   # register.py
+python-register      src/help/client-recipes.md python   # register.py
 python-example       src/help/clients.md       python   # example.py
-python-flask         src/help/clients.md       python   # flask_app.py
-python-fastapi       src/help/clients.md       python   # fastapi_app.py
-javascript-express   src/help/clients.md       js       // express_app.mjs
+python-flask         src/help/client-recipes.md python   # flask_app.py
+python-fastapi       src/help/client-recipes.md python   # fastapi_app.py
+javascript-express   src/help/client-recipes.md js       // express_app.mjs
 javascript-hello     src/help/clients.md       js       // hello.mjs
 javascript-flags     src/help/clients.md       js       // flags.mjs
 javascript-leader    src/help/clients.md       js       // leader.mjs
-javascript-follow    src/help/clients.md       js       // follow.mjs
-javascript-fenced    src/help/clients.md       js       // fenced.mjs
+javascript-follow    src/help/client-recipes.md js       // follow.mjs
+javascript-fenced    src/help/client-recipes.md js       // fenced.mjs
 javascript-settings  src/help/clients.md       js       // settings.mjs
-javascript-register  src/help/clients.md       js       // register.mjs
+javascript-register  src/help/client-recipes.md js       // register.mjs
 javascript-example   src/help/clients.md       js       // example.mjs"
 
 # excerpt NAME: prints the block or line. Bash ignores its failure inside an argument, so assign it to a variable first.

@@ -25,7 +25,7 @@ check_package-faults() {
 }
 
 stage web-servers tier=night \
-    help='the examples of "keva help clients" in gunicorn, uvicorn and Express (tests/integrations/packages)' \
+    help='the examples of "keva help client-recipes" in gunicorn, uvicorn and Express (tests/integrations/packages)' \
     inputs="$FOR_SYSTEMS tests/integrations/packages tests/javascript tests/requirements.txt except *README.md"
 check_web-servers() {
     require 'the packages in web servers' git python-tools javascript-tools web-frameworks

@@ -95,7 +95,7 @@ check_javascript() {
     )
 }
 
-# extract_examples DIRECTORY: writes the programs that "keva help clients" shows.
+# extract_examples DIRECTORY: writes the programs of the pages "clients" and "client-recipes".
 extract_examples() {
     rm -rf -- "$1"
     tests/integrations/packages/examples.sh "$1"

@@ -95,23 +95,27 @@ pages! {
     }
     Keys {
         "scripting": "read, write and watch keys in shell scripts; exit codes",
-        "recipes": "locks, counters and watches with curl or BusyBox",
+        "recipes": "locks, counters, watches and queues with curl",
+        "busybox": "keys, locks and counters with BusyBox's wget",
         "history": "see who changed a key, undo it, or erase a value",
         "environments": "compare, promote, edit and export folders; layers of settings",
         "import": "bring keys from .env, YAML or TOML files, etcd or Consul",
-        "clients": "Python and Node.js: feature flags, locks, leader election, watches",
+        "clients": "Python and Node.js: feature flags, locks, leader election",
+        "client-recipes": "Python and Node.js: watches, transactions, asyncio, web servers",
         "console": "keys, changes and nodes in a browser",
         "integrations": "Terraform, Ansible, Prometheus, proxies, DNS, certbot, restic",
         "patroni": "PostgreSQL that survives the loss of a host",
     }
     Cluster {
-        "cluster": "start three nodes; add, replace, reboot and upgrade hosts",
+        "cluster": "start three nodes; add, replace and upgrade hosts; a second site",
         "containers": "Podman, Docker, Compose and Kubernetes",
         "access": "give each client a token with its own rights",
+        "teams": "share a cluster: a folder for each team, quotas, tokens that expire",
         "security": "change the secret; certificates, plain HTTP, erased values",
         "backup": "back up every night, and restore",
         "monitoring": "what runs where, and did the job run; mail, Prometheus, logs",
         "upgrade": "the changelog: move to a new release, or go back",
+        "emergencies": "a dead host, a full disk, a leaked token, a deleted folder, a flood",
         "recovery": "a lost majority; full, damaged, lost or rolled-back disks",
     }
     Settings {
@@ -119,7 +123,7 @@ pages! {
         "rollout": "from git to running programs: a bad change stops at one host",
     }
     Failover {
-        "locks": "run a command on one host at a time, or only once",
+        "locks": "locks, cron jobs on one host, and service discovery",
         "services": "install a service, a container or a nightly job; move and drain",
         "floating-address": "an IP address that moves to a healthy host, as with keepalived",
         "groups": "a packaged service that moves with its disk and its address",

@@ -28,8 +28,8 @@
 //!    - [`Action::Describe`] for the status of the node. It needs any token. Give it a [`Page`](responder::Page).
 //!    - [`Action::Answer`] for a constant response. It needs no right, and is served under any host name.
 //! 2. Add the path to `find` in `api/route.rs`.
-//! 3. Document it in `api/root.txt`, `help/api.md` and `api/openapi.json`. There, copy the entry of `/v1/version` with
-//!    its `head`, or that of `/v1/cluster` if the route needs a token.
+//! 3. Document it in `api/root.txt` and `api/openapi.json`. There, copy the entry of `/v1/version` with its `head`, or
+//!    that of `/v1/cluster` if the route needs a token. Add it to `help/api.md` if most users need it.
 //! 4. Add a test to `tests/http`, which runs a node without sockets. These lists must name each path and method:
 //!    - `tests/http/rights.rs` and `tests/replica/availability/requests.rs`;
 //!    - `probes` in `tests/http/access.rs`, if the route needs no right;

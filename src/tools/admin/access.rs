@@ -59,7 +59,7 @@ Examples:
     keva access show web.access --token
     keva access show web.access --ca > ca.pem
 
-More help: keva help access";
+More help: keva help access, keva help teams";
 
 /// The arguments of `keva access`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]

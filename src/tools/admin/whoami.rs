@@ -19,7 +19,7 @@ Every token may run it. The quota counts the memory of all keys that the token m
 Example:
   keva whoami --access-file web.access
 
-More help: keva help access")]
+More help: keva help teams")]
 pub struct Whoami {
     /// Print the JSON from GET /v1/whoami
     #[arg(long)]

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Usage: tests/integrations/packages/examples.sh DIRECTORY [--web]
-# Writes the example programs of "keva help clients" into the directory. --web adds the web servers, which need other packages.
+# Writes the programs of the pages "clients" and "client-recipes" into the directory.
+# --web adds the web servers, which need other packages.
 set -euo pipefail
 # shellcheck source=tests/excerpts.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/../../excerpts.bash"

@@ -47,7 +47,7 @@ def check_sources() -> None:
     assert "NonShared" not in declarations, "older versions of @types/node lack that type; declare Buffer"
     assert "@typedef" not in declarations, "a comment of the source is left over in keva.d.mts"
 
-    page = (ROOT / "src/help/clients.md").read_text()
+    page = "".join((ROOT / f"src/help/{name}.md").read_text() for name in ("clients", "client-recipes"))
     assert len(re.findall("^```(python|js)$", page, re.MULTILINE)) == 2 * len(EXAMPLES) + len(WEB_EXAMPLES), (
         "run each example here"
     )

@@ -1,6 +1,7 @@
 //! The pages `commands` and `settings` are generated from the program's arguments and from keva.toml. After a
 //! change, run `UPDATE_GOLDENFILES=1 cargo test --test process generated_pages`.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use clap::{Arg, Command};
@@ -23,50 +24,75 @@ fn check_page(name: &str, generated: &str) {
 /// Text that Markdown shows as it is.
 fn escaped(text: &str) -> String {
     let words: Vec<&str> = text.split_whitespace().collect();
-    words.join(" ").replace('|', "\\|").replace('*', "\\*").replace('<', "\\<")
+    words.join(" ").replace('*', "\\*").replace('<', "\\<")
 }
 
 fn is_shared(option: &Arg) -> bool {
     option.get_long().is_some_and(|name| SHARED_OPTIONS.contains(&name))
 }
 
-fn option_table<'a>(options: impl Iterator<Item = &'a Arg>) -> String {
-    let mut rows = String::new();
-    for option in options {
-        if option.is_hide_set() || matches!(option.get_id().as_str(), "help" | "version") {
-            continue;
-        }
-
-        let mut meaning = escaped(&option.get_help().expect("each option has a text").to_string());
-        if option.get_action().takes_values()
-            && let [default] = option.get_default_values()
-            && !default.is_empty()
-        {
-            meaning += &format!(" [default: {}]", default.display());
-        }
-        if let Some(variable) = option.get_env() {
-            meaning += &format!(" [variable: `{}`]", variable.display());
-        }
-        rows += &format!("| `{}` | {meaning} |\n", option.to_string().replace('|', "\\|"));
+/// The item of an option in a list.
+fn option_line(option: &Arg) -> String {
+    let mut meaning = escaped(&option.get_help().expect("each option has a text").to_string());
+    if option.get_action().takes_values()
+        && let [default] = option.get_default_values()
+        && !default.is_empty()
+    {
+        meaning += &format!(" [default: {}]", default.display());
     }
-
-    if rows.is_empty() { rows } else { format!("| Argument | Meaning |\n|---|---|\n{rows}\n") }
+    if let Some(variable) = option.get_env() {
+        meaning += &format!(" [variable: `{}`]", variable.display());
+    }
+    format!("- `{option}`: {meaning}\n")
 }
 
-fn command_section(words: &str, command: &Command) -> String {
-    let about = escaped(&command.get_about().expect("each command has a text").to_string());
-    let mut text = format!("### {words}\n\n{about}.");
-    for alias in command.get_visible_aliases() {
-        text += &format!(" Its other name is `{alias}`.");
+/// The page `commands`. It describes each option once, and later commands refer to that place.
+#[derive(Default)]
+struct CommandsPage {
+    text: String,
+    /// For the line of each option, the command that has it first.
+    owners: BTreeMap<String, String>,
+}
+
+impl CommandsPage {
+    fn add_options<'a>(&mut self, owner: &str, options: impl Iterator<Item = &'a Arg>) {
+        let mut repeated: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for option in options {
+            if option.is_hide_set() || matches!(option.get_id().as_str(), "help" | "version") {
+                continue;
+            }
+            let line = option_line(option);
+            let first = self.owners.entry(line.clone()).or_insert_with(|| owner.to_owned());
+            match option.get_long() {
+                Some(name) if first != owner => {
+                    repeated.entry(first.clone()).or_default().push(format!("`--{name}`"));
+                }
+                _ => self.text += &line,
+            }
+        }
+        for (first, names) in repeated {
+            self.text += &format!("- {}: see {first}\n", names.join(", "));
+        }
+        if !self.text.ends_with("\n\n") {
+            self.text.push('\n');
+        }
     }
 
-    let is_inherited = |option: &Arg| option.is_global_set() && !command.has_subcommands();
-    let options = command.get_arguments().filter(|option| !is_shared(option) && !is_inherited(option));
-    text += &format!("\n\n{}", option_table(options));
-    for subcommand in command.get_subcommands().filter(|subcommand| subcommand.get_name() != "help") {
-        text += &command_section(&format!("{words} {}", subcommand.get_name()), subcommand);
+    fn add_command(&mut self, words: &str, command: &Command) {
+        let about = escaped(&command.get_about().expect("each command has a text").to_string());
+        self.text += &format!("### keva {words}\n\n{about}.");
+        for alias in command.get_visible_aliases() {
+            self.text += &format!(" Its other name is `{alias}`.");
+        }
+        self.text += "\n\n";
+
+        let is_inherited = |option: &Arg| option.is_global_set() && !command.has_subcommands();
+        let options = command.get_arguments().filter(|option| !is_shared(option) && !is_inherited(option));
+        self.add_options(&format!("`{words}`"), options);
+        for subcommand in command.get_subcommands().filter(|subcommand| subcommand.get_name() != "help") {
+            self.add_command(&format!("{words} {}", subcommand.get_name()), subcommand);
+        }
     }
-    text
 }
 
 #[test]
@@ -75,21 +101,25 @@ fn the_page_of_commands_is_current() {
     program.build();
     let command = |name| program.find_subcommand(name).expect("a command");
 
-    let mut page = String::from("# Commands\n\n`keva COMMAND --help` adds examples and exit codes.\n\n");
-    page += "## Options of a node\n\nWithout a command, `keva` runs a node.\n\n";
-    page += &option_table(program.get_arguments());
-    page += "## Options of all client commands\n\n";
-    page += &option_table(command("get").get_arguments().filter(|option| is_shared(option)));
+    let mut page = CommandsPage::default();
+    page.text += "# Commands\n\n`keva COMMAND --help` adds examples and exit codes.\n\n";
+    page.text += "## Options of a node\n\nWithout a command, `keva` runs a node.\n\n";
+    page.add_options("the options of a node", program.get_arguments());
+    page.text += "## Options of all client commands\n\n";
+    page.add_options(
+        "all client commands",
+        command("get").get_arguments().filter(|option| is_shared(option)),
+    );
     for (title, names) in COMMAND_GROUPS {
-        page += &format!("## {title}\n\n");
+        page.text += &format!("## {title}\n\n");
         for name in names {
-            page += &match *name {
-                "check-config" => command_section("keva check-config", &without_options(command(name))),
-                _ => command_section(&format!("keva {name}"), command(name)),
-            };
+            match *name {
+                "check-config" => page.add_command(name, &without_options(command(name))),
+                _ => page.add_command(name, command(name)),
+            }
         }
     }
-    check_page("commands", &page);
+    check_page("commands", &page.text);
 }
 
 /// For a command that has the options of a node.

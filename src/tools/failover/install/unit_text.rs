@@ -174,6 +174,7 @@ fn lock_settings(request: &InstallRequest, members: &[String]) -> String {
 fn stop_time_limit(request: &InstallRequest) -> String {
     if request.wrapper.stop_script().is_some() || request.is_group() {
         // The wrapper keeps the lock for as long as the stop fails.
+        // A shutdown still waits at most 30 minutes: that is systemd's limit for reboot.target.
         return String::from("TimeoutStopSec=infinity\n");
     }
     let Some(grace) = request.wrapper.grace() else { return String::new() };

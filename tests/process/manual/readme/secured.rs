@@ -22,9 +22,10 @@ const WEB: &str = "
     keva put app/visits/today 1 --access-file web.access --timeout 4m";
 
 /// Each page, and what its reader has done before.
-const PAGES: [(&str, &[&str]); 4] = [
+const PAGES: [(&str, &[&str]); 5] = [
     ("cluster", &[]),
     ("access", &[SECRET]),
+    ("teams", &[SECRET, ROOT]),
     ("security", &[SECRET, ROOT, BACKUP, WEB, NEW_ROOT]),
     ("integrations", &[SECRET, ROOT]),
 ];
