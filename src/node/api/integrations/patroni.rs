@@ -3,6 +3,9 @@
 //! The rest of etcd's API v2 is refused. `/v2/keys/PATH` is the ordinary key PATH, a directory is the prefix
 //! `PATH/`, and an index is a revision. Every read is linearizable. A `PUT` that changes only the time to
 //! live is a renewal.
+//!
+//! Without `use_proxies: true`, Patroni replaces its list of hosts with the nodes' own addresses. Those may
+//! be missing from the user's certificate, or unreachable behind a proxy.
 
 use serde_json::{Value, json};
 
@@ -452,6 +455,7 @@ impl responder::Page for Machines {
     }
 }
 
+/// With `etcd3:` in its configuration, Patroni only logs `waiting on etcd`.
 fn no_version_3(path: &str) -> Problem {
     let problem = no_such_path(path);
     let hint = "Keva does not have etcd's API v3: in Patroni's configuration, write etcd: instead of etcd3:";

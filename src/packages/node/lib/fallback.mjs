@@ -79,7 +79,8 @@ export class Fallback {
       this.reads = this.session.keva.nodes.map((node) => new StaleRead(this.session, this.prefix, node));
     }
     const stale = this.reads.map((read) => read.keys).filter((keys) => keys !== undefined);
-    // A node that was just cut off first tries to confirm the token.
+    // A node that was just cut off first tries to confirm the token. So if no single node has answered,
+    // the wait is longer by half: 3 seconds by default.
     const extraMs = stale.length > 0 ? 0 : this.afterMs / 2;
     if (now() < this.beganAt + this.afterMs + extraMs) {
       return undefined;

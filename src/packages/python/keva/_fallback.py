@@ -80,7 +80,8 @@ class _Fallback:
         if not self.reads and _now() >= self.began_at + self.after / 4:
             self.reads = [_StaleRead(self.keva, self.prefix, node) for node in self.keva.nodes]
         stale = [read.keys for read in self.reads if read.keys is not None]
-        # A node that was just cut off first tries to confirm the token.
+        # A node that was just cut off first tries to confirm the token. So if no single node has answered,
+        # the wait is longer by half: 3 seconds by default.
         extra = 0 if stale else self.after / 2
         if _now() < self.began_at + self.after + extra:
             return None
