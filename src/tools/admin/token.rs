@@ -274,7 +274,7 @@ impl TokenArguments {
         stdout().write_all(table.as_bytes()).map_err(Failure::failed)
     }
 
-    /// The `[[token]]` table for keva.toml.
+    /// The `[[token]]` table for keva.toml. It has only the token's hash, so it contains nothing secret.
     fn table(&self, token: &Token) -> String {
         let name = &self.name;
         let hash = token.hash();

@@ -3,6 +3,8 @@
 //! A backup has neither the queues of locks nor recent changes. So in a new cluster, waiters queue again, and
 //! a watch gets a `reset` event and then all keys. The mark of a large change is not restored either: the
 //! restore warns that the change must be repeated.
+//!
+//! A key gets the time to live that it had left at the backup, or its full one if it was being renewed.
 
 use std::io::{self, BufReader, IsTerminal as _};
 use std::path::{Path, PathBuf};
@@ -240,6 +242,9 @@ impl Restore {
     }
 
     /// Creates the first node of a new cluster in `directory`.
+    ///
+    /// Its revisions continue from the clock. A recovery with 0.9.0 or with a wrong clock can put a cluster's
+    /// revisions up to eight months ahead of the clock. Only a backup from after that recovery shows this.
     pub(crate) fn bootstrap(&self, directory: &Path, stopped: &impl StoppedNodes) -> Result<(), Failure> {
         if self.input.is_none() {
             return self.with_input()?.bootstrap(directory, stopped);
