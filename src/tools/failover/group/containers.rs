@@ -13,6 +13,7 @@
 //! - With `Requires=docker.service`, a crash of Docker can block the service.
 //! - A restart policy starts the containers on a standby after a power cut. Only new containers lose it.
 //! - Compose does not notice the exit of a container with `attach: false`.
+//! - Without `--abort-on-container-exit`, a crashed container stays down, and only a `--check` notices that.
 //! - Without `:nocopy`, creating a container can fail on a standby if its volume is on the group's disk.
 
 use crate::tools::failover::systemd::unit::Unit;

@@ -50,6 +50,8 @@ pub(in crate::tools) fn guard_path(service: &str, unit: &str) -> PathBuf {
     unit_path(&format!("{unit}.d/{}", guard_name(service)))
 }
 
+/// A failed condition is no error for systemd. So on a standby, `systemctl restart` succeeds and starts
+/// nothing, and a tool such as Ansible can run it on all hosts.
 fn guard_text(service: &str, member: &Member) -> String {
     let mut text = format!(
         "# Written by keva service install. This unit starts only where the service {service} is active.\n\

@@ -1,4 +1,6 @@
 //! The runner: the process that lives as long as the units of a group run.
+//!
+//! A restart or a reload of a unit does not end the run. A stop does, even one by a package's upgrade.
 
 use std::path::Path;
 use std::thread;

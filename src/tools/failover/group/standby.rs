@@ -1,4 +1,7 @@
 //! The thread with which a standby proves that it runs nothing of its group, and lets go of the group's mounts.
+//!
+//! A host whose service was stopped during an outage could not delete its mount key. So the next host waits
+//! until that service starts again, and this thread deletes the key.
 
 use std::ops::ControlFlow;
 use std::time::Duration;

@@ -176,6 +176,7 @@ fn install(request: &InstallRequest, signals: &Signals) -> Result<(), Failure> {
         .map_err(|failure| Failure::failed(format!("{failure}. {}", plan.way_back())))?;
     recorded?;
 
+    // Tools such as Ansible read the first word, to learn whether anything has changed.
     let verb = if is_unchanged { "unchanged" } else { "installed" };
     print_line(format!("{verb} {}; {state}", request.enabled_unit()))
 }

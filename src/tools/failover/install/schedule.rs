@@ -80,6 +80,8 @@ impl Runs {
     }
 }
 
+/// Describes a start that the clocks skip in spring, such as 02:30 in Berlin. For a start every two hours,
+/// `1/2:00` avoids that there.
 fn describe_skipped_start(calendar: &Calendar, zone: &TimeZone) -> Option<String> {
     let skipped = calendar.first_skipped(zone)?;
     let later = zone.to_datetime(zone.to_ambiguous_timestamp(skipped).later().ok()?);

@@ -70,6 +70,8 @@ impl Uninstall {
 
     /// Deletes the records because of which `keva services` and `keva rollout` expect this host. A failure only causes
     /// a warning.
+    ///
+    /// If a job's latest run was on this host, the job can be `unknown` or `late` until its next run.
     fn retire_host(&self, service: &GeneratedUnit) {
         let key = folder_of(self.name.as_str()) + &reported_name(&System::default());
         let retired = self.connect(service).and_then(|mut client| {

@@ -66,6 +66,7 @@ pub(super) fn service_text(request: &InstallRequest, group: &Inspection, has_acc
 
 /// The text of `keva-NAME.timer`. The timer does not catch up on runs that it missed while this host was off, because
 /// another host has run the job then.
+/// `install` starts only the timer, and never the job.
 pub(super) fn timer_text(request: &InstallRequest, time: &str) -> String {
     let mut text = format!("{HEADER}\n[Unit]\nDescription=Keva job {}\n", request.name);
     text += &format!("\n[Timer]\nOnCalendar={time}\nAccuracySec=1s\n");
@@ -157,6 +158,7 @@ fn lock_settings(request: &InstallRequest, members: &[String]) -> String {
     }
 
     // ExecStopPost= stops the service even if the wrapper was killed.
+    // After an orderly stop, it runs a second time. Docker then logs a harmless "No such container".
     if let Some(script) = request.wrapper.stop_script() {
         let words = [stop_prefix, &["/bin/sh", "-c", script]].concat();
         text += &format!("ExecStopPost={}\n", unit_command(&words));

@@ -17,6 +17,9 @@ use crate::common::os::interfaces::{AssignedAddress, Interface, Network, full_le
 
 /// The shortest TTL of a lock with floating IP addresses. An address must expire before its lock does. Its shortest
 /// lifetime is a second, and the kernel often takes another second to remove it.
+///
+/// With this TTL, an election can remove the address if the nodes' disks need over 180 ms for a write. A
+/// leader that loses packets can do that too: it can stay the leader, and then delays all renewals.
 pub(crate) const ADDRESS_TTL_MIN: Duration = Duration::from_millis(2_500);
 /// How often the state of the interfaces and their addresses are read from the kernel.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);

@@ -21,6 +21,7 @@ impl Preference {
     /// Creates the preference as the host `own_name` sees it. The preferred host asks the holder for the lock only
     /// after it has waited in the queue for `delay`. Otherwise a host that keeps crashing would take the lock from the
     /// others at each start.
+    /// A host with an unreliable link needs a longer delay, such as 15 minutes, for the same reason.
     #[must_use]
     pub fn new(own_name: &str, preferred: &str, delay: Duration) -> Preference {
         Preference {

@@ -1,4 +1,6 @@
 //! Asks the local network whether a machine has an address, as duplicate address detection does.
+//!
+//! It cannot notice a machine that is switched off.
 
 use std::io;
 use std::net::IpAddr;
