@@ -1,4 +1,6 @@
 //! The *settings* of a folder: its keys without those that only describe a running process, such as locks.
+//!
+//! A lock is known by its time to live and its holder's value. With any other value, it counts as a setting.
 
 use crate::client::Client;
 use crate::client::folder::{Folder, StoredKey};

@@ -3,6 +3,9 @@
 //! The history has holes, so a key's state at that revision needs a proof. A value that was replaced after the revision
 //! is a proof if it was written no later than the revision. A later creation of the key does not prove that the key was
 //! absent, if the history may have dropped a deletion before it. From format level 6, the history says whether it has.
+//!
+//! A backup has no history. A restore into a running cluster therefore records each new key as a creation,
+//! and an undo to an earlier revision deletes that key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;

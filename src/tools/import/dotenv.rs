@@ -10,6 +10,7 @@
 //! |---|---|
 //! | `A=one two # comment` | `one two` |
 //! | `A= #fff` | empty: a `#` after a space begins a comment |
+//! | `A=1 B=2` | `1 B=2`, unlike in a shell |
 //! | `A='text'` | the exact text, which may have several lines; a single quote is written as `'\''` |
 //! | `A="text"` | the text, in which `\n`, `\r`, `\t`, `\"`, `\$` and `\\` are escapes |
 //! | `A=$HOME` | refused; `$HOME` with `--force` |

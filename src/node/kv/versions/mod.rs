@@ -13,7 +13,7 @@
 //! So the last replaced values of all keys have at least three quarters of the budget. With keys of 30 bytes and
 //! values of 100, a version costs 320 + 2 * 30 + 100 = 480 bytes: 8 MiB hold 17,400, and three quarters 13,100. That
 //! many other keys must be overwritten or deleted to push one out. A job queue with one job per second does so in four
-//! to five hours.
+//! to five hours. Its keys should therefore have a TTL, because most changes of such keys leave no version.
 //!
 //! A permanent value is kept, even if a write with a TTL replaces it. A value with a TTL is kept only on request (see
 //! `apply/key_changes.rs`), and only until it would have expired. The version of its deletion then goes too, because
