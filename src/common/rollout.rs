@@ -14,6 +14,9 @@ pub(crate) const FOLDER: &str = crate::common::util::status_keys::ROLLOUTS_FOLDE
 pub(crate) const RECORD_FOLDER: &str = "expected/";
 /// The time to live of a host's report. It is longer than that of the rollout lock. So if a change cuts a host off from
 /// the cluster, the host has time to roll back and report why, before its report expires.
+///
+/// `keva rollout` can therefore show a host for this long after its process has ended, so a report does not
+/// prove that a restarted unit runs.
 pub const REPORT_TTL: Duration = Duration::from_secs(15);
 
 /// Identifies one `keva pull` or `keva env` that takes part in a rollout. A restart does not change this identity.

@@ -1,4 +1,8 @@
 //! Applies one change to files or to a program: place, validate, activate, check, then keep or roll back.
+//!
+//! The check decides which mistakes a trial notices, so it must ask for the user's own site: a default page,
+//! such as Debian's for nginx, passes even if that site is broken. It runs on every host, so it must not
+//! depend on a floating address.
 
 use std::time::Duration;
 

@@ -2,6 +2,8 @@
 //!
 //! A process that waits in the kernel, as for a hanging disk, ends only when that wait does. But after SIGKILL it never runs
 //! its program again, and it cannot fork.
+//!
+//! If `keva` may not see or signal one of the processes, that is not certain, and `keva lock` keeps its lock.
 
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};

@@ -4,6 +4,8 @@
 //!
 //! Ctrl-Z reaches only the terminal's foreground job. Under the `timeout` command, it therefore needs
 //! `timeout --foreground`.
+//!
+//! By default, `timeout` sends no SIGKILL. So only `--grace` then ends a command that ignores SIGTERM.
 
 use std::ffi::OsString;
 use std::fs::File;

@@ -2,6 +2,9 @@
 //!
 //! The file holds keys, not variables, so that the rules for variable names also apply to cached values. A problem with
 //! the file never stops a command.
+//!
+//! No node can refuse a token during an outage. So a host whose token was removed can still start with its
+//! cached values then, until the file is deleted.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _, Write as _};

@@ -2,8 +2,8 @@
 //!
 //! Nothing tells which key of a failed change has the mistake. So all keys that the trial has changed are
 //! *suspects*, and an edit of any of them lets one more host try. Every key counts as a suspect after a
-//! change of more than `SUSPECTS_MAX` keys, or if the failed `keva pull` has not been up to date since its
-//! start.
+//! change of more than `SUSPECTS_MAX` keys, if their names do not fit into the stop key, or if the failed
+//! `keva pull` has not been up to date since its start.
 
 use std::collections::BTreeSet;
 

@@ -153,6 +153,9 @@ fn url_encode(state: &State<'_, '_>, value: &Value) -> Result<Value, Error> {
 /// The filter `tojson`. The engine's version would print an undefined value as `null`, and would check the template's
 /// work limit only after it has allocated the memory. Here the indent is a number, so `tojson(true)` indents
 /// by one space, and not by two.
+///
+/// The result is safe only in JSON or YAML. A shell or nginx would expand a `$`, and Redis would misread
+/// JSON's escapes. A password for such a file should have only letters and digits.
 fn to_json(state: &State<'_, '_>, value: &Value, indent: Option<u8>, named: Kwargs) -> Result<Value, Error> {
     let indent = indent.or(named.get("indent")?);
     pay_for_json(state, value, indent.map_or(0, usize::from), 0)?;

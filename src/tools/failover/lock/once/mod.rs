@@ -1,4 +1,8 @@
 //! `keva once`: runs a command only on the first host that creates a key.
+//!
+//! A running job keeps its lease during an outage of the whole cluster, because the time to live then stands
+//! still. A call that starts during an outage fails after `--timeout`, and may still have used up the period.
+//! A job that must stop when its host is cut off belongs under `keva lock`.
 
 mod clock_check;
 pub(in crate::tools) mod period;
