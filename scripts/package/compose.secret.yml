@@ -6,7 +6,7 @@
 #   docker compose -f compose.secret.yml up -d
 #
 # From this host the nodes are localhost:8380, localhost:8381 and localhost:8382. From other services in this file they are
-# host1:8380, host2:8380 and host3:8380. The data stay in the volumes.
+# host1:8380, host2:8380 and host3:8380, with https://. The data stay in the volumes.
 x-node: &node
   image: keva:0.10.0
   environment:

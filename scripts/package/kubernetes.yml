@@ -79,6 +79,7 @@ spec:
         - name: keva
           image: keva:0.10.0
           args:
+            # More replicas join by the same three names. After a restore, start keva-0 alone, so that the others join it.
             - --join=keva-0.keva.$(NAMESPACE).svc,keva-1.keva.$(NAMESPACE).svc,keva-2.keva.$(NAMESPACE).svc
             - --secret-file=/run/secrets/keva/keva.secret
             # The other names that clients may use. The node's certificate has them, too.

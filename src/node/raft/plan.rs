@@ -26,6 +26,9 @@
 //!
 //! The number stays even if a voter is removed and there is no spare, or if an earlier version of Keva made
 //! it even.
+//!
+//! A node that joins a single voter gets no vote until a third node joins. The strict health checks fail
+//! meanwhile, unless it is a read-only node. With two voters, those checks pass while both run.
 
 use std::collections::BTreeSet;
 

@@ -8,6 +8,7 @@
 //!
 //! A voter with `leads = false` takes part in elections like any other, because it may have the only complete
 //! log. It is the last choice for a transfer, and as the leader it starts one as soon as another voter is ready.
+//! It still counts for the majority: while one of two servers is down, each write waits for its disk.
 
 use crate::common::util::time::Millis;
 use crate::node::raft::message::{Message, ReadRound};
