@@ -63,7 +63,8 @@ fn judge_service(name: String, folder: &Folder<'_>, cluster: &dyn Cluster) -> Ve
     differences::compare_with_holder(&mut verdict, folder);
     differences::compare_job_keys(&mut verdict, folder);
 
-    // Hosts are counted before the pings are added, because the name of a ping need not be a host.
+    // Hosts are counted before the pings are added, because the name of a ping need not be a host. So a
+    // service that has only pings never survives.
     let has_reserve = takeover::count_able_hosts(&mut verdict, folder, cluster) > 1;
     for ping in &folder.pings {
         jobs::judge_ping(&mut verdict, ping, cluster.now());

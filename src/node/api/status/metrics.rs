@@ -194,6 +194,7 @@ fn describe_requests(page: &mut Page, view: &NodeView<'_>) {
     page.gauge("keva_client_connections", "Open client connections.", view.client_connections);
     page.gauge("keva_watchers", "Open watch streams and long polls.", view.watchers);
     page.gauge("keva_listings", "Listings with limit=all that are being sent.", view.listings);
+    // This counter grows if memory is short, or if many keys are deleted during a listing.
     let help = "Listings with limit=all that were aborted because their revision could not be kept.";
     page.counter("keva_listings_aborted_total", help, view.aborted_listings);
 
@@ -248,6 +249,8 @@ fn describe_token_limits(page: &mut Page, tokens: &[(&str, LimitStatus)]) {
     describe("keva_token_ttl_seconds", "The time until a token expires.", |limits| limits.ttl);
 }
 
+/// `keva_disk_full` is also 1 after the node's files were deleted, because the node then acts as on a full
+/// disk.
 fn describe_disk(page: &mut Page, view: &NodeView<'_>) {
     page.gauge("keva_disk_full", "1 if this node's disk is full.", u8::from(view.status.is_full));
     let storage = &view.storage;

@@ -213,7 +213,8 @@ fn troubled_members<'a>(view: &NodeView<'a>) -> Vec<ClusterProblem<'a>> {
     problems
 }
 
-/// Why a connected member does not count toward fault tolerance.
+/// Why a connected member does not count toward fault tolerance. A disk that hangs shows as lag, so it is
+/// noticed only at the next write.
 fn trouble<'a>(view: &NodeView<'_>, member: &Member<'a>) -> Option<ClusterProblem<'a>> {
     let name = member.identity;
     if member.has_lost_files {

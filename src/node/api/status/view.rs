@@ -176,6 +176,8 @@ pub struct Member<'a> {
     /// nodes know only their own last index.
     pub(crate) r#match: Option<u64>,
     pub(crate) lag: Option<u64>,
+    /// The time since this node has last heard from the member. `keva status` shows it as `HEARD`, and
+    /// `connected` as `LINK`.
     pub(crate) last_contact_ms: Option<u64>,
     /// For how long the member has not answered, although it is connected. Shown only for such a member.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -330,6 +330,8 @@ impl<D: Directory> Storage for LogStorage<D> {
         }
     }
 
+    /// The process that finds the conflict exits with code 2. Each later start finds the record, and exits
+    /// with code 3, as a removed node does.
     fn stop_in_conflict(&mut self, reason: String) -> StorageError {
         // The operator saves the whole log, so none of it may stay in memory.
         let recorded =
