@@ -44,8 +44,7 @@ impl Problem {
         Problem { revision: Some(revision), ..self }
     }
 
-    /// The problem as a response. The field `error` repeats `detail` under the name that the original Keva
-    /// used.
+    /// The problem as a response. The field `error` repeats `detail`, because scripts read that name.
     #[must_use]
     pub(crate) fn to_response(&self) -> Response {
         let detail = serde_json::to_string(&self.detail).expect("a string is JSON");
