@@ -1,6 +1,11 @@
 //! The processes of the user's command. They get the signals of this process, and those that their [`Shutdown`] demands.
 //!
 //! This process adopts the orphans, so that it finds all descendants.
+//!
+//! Ctrl-Z reaches only the terminal's foreground job. Under the `timeout` command, it therefore needs
+//! `timeout --foreground`.
+//!
+//! By default, `timeout` sends no SIGKILL. So only `--grace` then ends a command that ignores SIGTERM.
 
 use std::ffi::OsString;
 use std::fs::File;
