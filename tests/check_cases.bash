@@ -415,13 +415,17 @@ case_ctrl_c_ends_the_stages_and_starts_no_more() {
     [[ $(<calls) == doors ]]
 }
 
-# compare_with_workflow TIER: prints how the stages of the tier differ from those of its jobs, and fails if they do.
+# compare_with_workflow TIER [JOB...]: prints how the stages of the tier differ from those of its job and the further jobs,
+# and fails if they do.
 compare_with_workflow() {
+    local job
     : >calls
     .ci/run "--$1" >/dev/null
     sort calls >expected
     : >calls
-    sed -n "/^  $1:/,/steps:/s/^ *stages: //p" "$ROOT/.github/workflows/checks.yml" | xargs -L 1 .ci/run >/dev/null
+    for job in "$@"; do
+        sed -n "/^  $job:/,/steps:/s/^ *stages: //p" "$ROOT/.github/workflows/checks.yml" | xargs -L 1 .ci/run >/dev/null
+    done
     sort calls | diff expected -
 }
 
@@ -430,6 +434,7 @@ case_the_jobs_of_the_workflow_are_the_tiers() {
     rm -rf .git
     compare_with_workflow commit >output
     compare_with_workflow night >output
+    compare_with_workflow all night >output
 }
 
 # declare_stage NAME KEY=VALUE...

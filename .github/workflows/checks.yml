@@ -8,6 +8,12 @@ on:
     - cron: '23 2 * * *'
   # Starts the night tier by hand.
   workflow_dispatch:
+  # The workflow "Release" runs all tiers.
+  workflow_call:
+    inputs:
+      all:
+        type: boolean
+        required: true
 
 permissions:
   contents: read
@@ -23,7 +29,8 @@ concurrency:
 # (Ubuntu has Chromium only as a snap). So the jobs for Linux run in a privileged container, and get no secrets.
 jobs:
   commit:
-    if: github.event_name == 'push' || github.event_name == 'pull_request'
+    # The night tier includes this one.
+    if: ${{ !inputs.all && (github.event_name == 'push' || github.event_name == 'pull_request') }}
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     strategy:
@@ -65,7 +72,7 @@ jobs:
 
   # The scripts need Linux, so this uses only cargo.
   macos:
-    if: github.event_name == 'push' || github.event_name == 'pull_request'
+    if: inputs.all || github.event_name == 'push' || github.event_name == 'pull_request'
     runs-on: macos-15
     timeout-minutes: 45
     steps:
@@ -90,7 +97,7 @@ jobs:
           wait "$!"
 
   night:
-    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    if: inputs.all || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     strategy:
@@ -141,4 +148,38 @@ jobs:
           key: seeds-${{ github.run_id }}
           restore-keys: seeds-
           path: target/mutants/seeds
+      - run: .ci/run ${{ matrix.stages }}
+
+  all:
+    if: inputs.all
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    strategy:
+      fail-fast: false
+      # With the night tier, these are the tier "all": tests/scripts.sh checks that.
+      matrix:
+        include:
+          - job: the last release
+            stages: release counts compare old-tests demo
+          - job: other systems
+            stages: arm macos
+          - job: memory
+            stages: memory
+          - job: packages
+            stages: package container fresh
+          - job: drill
+            stages: drill
+          - job: shared disk
+            stages: shared-disk
+    name: all, ${{ matrix.job }}
+    container:
+      image: rust:1.100-bookworm
+      # Memory limits and booted Debians need control groups with controllers, and their disks need loop devices.
+      options: --privileged --init --cgroupns host --volume /dev:/dev --volume /lib/modules:/lib/modules:ro
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
       - run: .ci/run ${{ matrix.stages }}

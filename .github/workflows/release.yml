@@ -1,4 +1,5 @@
-# Builds the files of a release from a tag such as v0.10.0, and attaches them to a draft. A maintainer publishes that.
+# Runs all checks on a tag such as v0.10.0, builds the files of a release, and attaches them to a draft. A maintainer
+# publishes that.
 name: Release
 
 on:
@@ -14,6 +15,13 @@ defaults:
     shell: bash
 
 jobs:
+  checks:
+    permissions:
+      contents: read
+    uses: ./.github/workflows/checks.yml
+    with:
+      all: true
+
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
@@ -54,7 +62,7 @@ jobs:
   # Only this job may write, and it runs no code of the repository or its dependencies.
   draft:
     if: github.event_name == 'push'
-    needs: build
+    needs: [checks, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     permissions:

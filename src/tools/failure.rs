@@ -30,7 +30,8 @@ pub enum Failure {
 const EXIT_FAILED: u8 = 1;
 /// Invalid usage: nothing was started, sent or checked.
 pub(super) const EXIT_USAGE: u8 = 2;
-/// The node was removed from its cluster.
+/// The node was removed from its cluster, is a refused clone, or starts again after a conflict with the leader. The
+/// process that finds the conflict exits with [`EXIT_USAGE`].
 const EXIT_REMOVED: u8 = 3;
 /// A key does not exist, or a condition is false. This code and the others of `--detailed-exit-codes` are above those
 /// of `sysexits.h` and curl, and below those of Python, xargs and shells.

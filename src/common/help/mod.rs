@@ -269,6 +269,22 @@ mod tests {
     }
 
     #[test]
+    fn the_manual_stays_short() {
+        const MANUAL_WORDS_MAX: usize = 47_000;
+        const GUIDE_PAGE_WORDS_MAX: usize = 1_500;
+        const LONG_PAGES: [&str; 4] = ["api", "upgrade", "commands", "settings"];
+
+        let mut total = 0;
+        for name in PAGES.iter().map(|page| page.name).chain(["README"]) {
+            let path = format!("{}/src/help/{name}.md", env!("CARGO_MANIFEST_DIR"));
+            let words = std::fs::read_to_string(path).unwrap().split_whitespace().count();
+            assert!(words <= GUIDE_PAGE_WORDS_MAX || LONG_PAGES.contains(&name), "{name} has {words} words");
+            total += words;
+        }
+        assert!(total <= MANUAL_WORDS_MAX, "{total} words: see \"True documentation\" in CONTRIBUTING.md");
+    }
+
+    #[test]
     fn the_readme_is_short_and_links_to_the_contents() {
         let readme = include_str!("../../../README.md");
         assert!(readme.lines().count() <= 150);

@@ -16,7 +16,9 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// The time that the last check gets even after the deadline, so that it can say what is wrong.
 const CHECK_TIME_MIN: Duration = Duration::from_secs(1);
 /// How long the status must keep passing with `--strict` if the leader's view is not available. Only the leader hears
-/// from every node all the time, and this lets it notice a silent node and tell the others.
+/// from every node all the time, and this lets it notice a silent node and tell the others. With a longer
+/// `wait_time`, the status can pass although a node has just failed. So the command should run on a host that reaches
+/// every node.
 const CONFIRMATION_TIME: Duration = Duration::from_secs(3);
 
 /// Checks the cluster until it passes or the time is up, and returns the last check.

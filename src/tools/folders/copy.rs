@@ -23,7 +23,7 @@ use crate::tools::terminal::table::quoted;
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = "\
 All keys are from the same revision, and only those that differ are written. keva pull and keva env see all changes or \
-none. Values, content types and times to live stay. Locks are not copied.
+none. Values, content types and times to live stay. Locks with a holder's value are not copied.
 
 Examples:
   keva copy app/config app/config.old

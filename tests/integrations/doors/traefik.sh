@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Traefik routes to a service while that runs, as src/help/integrations.md says.
+# The page avoids Traefik's HTTP provider: if Traefik starts while that node is down, every request gets a 404.
 # shellcheck source=tests/integrations/doors/lib.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/lib.bash"
 

@@ -10,7 +10,8 @@ use keva::tools::{COMMAND_GROUPS, command_line};
 use crate::program::{read, write};
 
 /// Most commands have these. The page describes them once.
-const SHARED_OPTIONS: [&str; 4] = ["endpoint", "timeout", "access-file", "detailed-exit-codes"];
+const SHARED_OPTIONS: [&str; 5] = ["endpoint", "timeout", "access-file", "detailed-exit-codes", "force"];
+const SHARED_OWNER: &str = "all client commands";
 
 fn check_page(name: &str, generated: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("src/help/{name}.md"));
@@ -105,7 +106,8 @@ fn the_page_of_commands_is_current() {
     page.text += "# Commands\n\n`keva COMMAND --help` adds examples and exit codes.\n\n";
     page.text += "## Options of a node\n\nWithout a command, `keva` runs a node.\n\n";
     page.add_options("the options of a node", program.get_arguments());
-    page.text += "## Options of all client commands\n\n";
+    page.text +=
+        "## Options of all client commands\n\nOnly the commands that look for mistakes have `--force`.\n\n";
     page.add_options(
         "all client commands",
         command("get").get_arguments().filter(|option| is_shared(option)),

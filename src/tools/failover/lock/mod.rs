@@ -94,8 +94,9 @@ if it is not running. keva runs that at its start, and before each release. It k
 
 A signal that asks keva to stop reaches the command and its child processes once, and keva holds the lock until \
 all have exited. Children that ignore it are killed 5 seconds after the others have exited. Other signals that \
-would end keva, such as SIGHUP, go only to the command. If the command exits by itself, its children continue \
-without the lock, unless its exit code reports a crash (132, 134 to 137, or 139).
+would end keva, such as SIGHUP, go only to the command. If the command succeeds, its children continue \
+without the lock. If it fails, they are stopped, except those under nohup or setsid. After a crash (exit code 132, \
+134 to 137, or 139), or with --stop, all are stopped.
 
 If keva is killed with SIGKILL, the command and its child processes are killed too.
 
