@@ -281,7 +281,7 @@ mod tests {
             assert!(words <= GUIDE_PAGE_WORDS_MAX || LONG_PAGES.contains(&name), "{name} has {words} words");
             total += words;
         }
-        assert!(total <= MANUAL_WORDS_MAX, "{total} words: see \"True documentation\" in CONTRIBUTING.md");
+        assert!(total <= MANUAL_WORDS_MAX, "{total} words: see \"A short manual\" in CONTRIBUTING.md");
     }
 
     #[test]

@@ -65,6 +65,7 @@ impl CommandsPage {
             let line = option_line(option);
             let first = self.owners.entry(line.clone()).or_insert_with(|| owner.to_owned());
             match option.get_long() {
+                _ if first == SHARED_OWNER && owner != SHARED_OWNER => {}
                 Some(name) if first != owner => {
                     repeated.entry(first.clone()).or_default().push(format!("`--{name}`"));
                 }
@@ -88,7 +89,7 @@ impl CommandsPage {
         self.text += "\n\n";
 
         let is_inherited = |option: &Arg| option.is_global_set() && !command.has_subcommands();
-        let options = command.get_arguments().filter(|option| !is_shared(option) && !is_inherited(option));
+        let options = command.get_arguments().filter(|option| !is_inherited(option));
         self.add_options(&format!("`{words}`"), options);
         for subcommand in command.get_subcommands().filter(|subcommand| subcommand.get_name() != "help") {
             self.add_command(&format!("{words} {}", subcommand.get_name()), subcommand);
@@ -108,10 +109,7 @@ fn the_page_of_commands_is_current() {
     page.add_options("the options of a node", program.get_arguments());
     page.text +=
         "## Options of all client commands\n\nOnly the commands that look for mistakes have `--force`.\n\n";
-    page.add_options(
-        "all client commands",
-        command("get").get_arguments().filter(|option| is_shared(option)),
-    );
+    page.add_options(SHARED_OWNER, command("get").get_arguments().filter(|option| is_shared(option)));
     for (title, names) in COMMAND_GROUPS {
         page.text += &format!("## {title}\n\n");
         for name in names {
