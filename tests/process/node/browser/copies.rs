@@ -91,6 +91,7 @@ fn a_rename_or_a_copy_that_is_refused_writes_nothing() {
     put(&mut client, "apps/shop/same", "v");
     put(&mut client, "terraform/home/state", "{}");
     put(&mut client, "half/deep/a", "v");
+    put(&mut client, "a/b/b/x", "v");
     put(&mut client, "pg/main/members/one?ttl=1d", r#"{"conn_url": "postgres://one"}"#);
     put(&mut client, "pg/main/config", "{}");
     let mark = keva::common::mark::content_type(1);
@@ -111,6 +112,7 @@ fn a_rename_or_a_copy_that_is_refused_writes_nothing() {
         ("copy", "half/deep/", "new/", "half/ is in the middle of a large change"),
         ("copy", "staging/", "prod/", "prod/DB_URL exists already"),
         ("copy", "staging/", "staging/old/", "each copy would copy the last one"),
+        ("copy", "a/b/", "a/", "the copy a/b/x would be in the source"),
         ("copy", "staging/lock", "new", "its copy would have no holder"),
         ("copy", "staging/same", "prod/leader", "a client holds or renews prod/leader"),
         ("copy", "staging/", "new/&exclude=*_url", "the pattern *_url matches no key"),
@@ -236,4 +238,22 @@ fn a_users_key_in_the_folder_of_rollouts_is_compared() {
     let address = format!("{}#/compare?from=rollout/flags/&to=b/", url(&cluster, 0));
     let Some(mut console) = Console::open(&address) else { return };
     console.sees("beta only in rollout/flags/");
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_copy_deletes_no_key_whose_name_is_a_lock_in_the_source() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    for (key, value) in [("a/new", "1"), ("a/leader?ttl=1d", HOLDER), ("b/leader", "host2"), ("b/old", "1")] {
+        put(&mut client, key, value);
+    }
+    let Some(mut console) = Console::open(&format!("{}#/copy?from=a/&to=b/", url(&cluster, 0))) else {
+        return;
+    };
+    console.click("Delete keys that the source lacks");
+    console.click("Copy");
+    console.answer("Copy a/ to b/?", "Change 2 keys");
+    console.sees("Changed 2 keys");
+    assert_eq!(names(&mut client, "b/"), ["b/leader", "b/new"]);
 }

@@ -174,3 +174,18 @@ fn pings_and_stops_of_rollouts_are_hidden_and_have_no_undo() {
     console.click("Delete folder");
     console.sees("Undo does not bring those back");
 }
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn an_expiring_key_of_a_user_comes_back_even_below_rollout() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    put(&mut client, "rollout/percent?ttl=1d", "10");
+    assert_eq!(client.ask("DELETE", "/v1/storage/keys?prefix=rollout/", &[], b"").status, 200);
+    let Some(mut console) = Console::open(&format!("{}#/changes", url(&cluster, 0))) else { return };
+    console.sees("deleted rollout/percent");
+    console.click("Undo");
+    console.answer("rollout/percent", "Undo");
+    console.sees("Undone");
+    assert_eq!(get(&mut client, "rollout/percent"), "10");
+}

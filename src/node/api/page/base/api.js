@@ -32,6 +32,9 @@
 
 export const KEYS_PATH = "/v1/storage/keys";
 export const TRANSACTION_PATH = "/v1/storage/txn";
+export const TRANSACTION_OPERATIONS_MAX = 1000;
+/** The most keys that the condition of a transaction can cover. */
+export const CONDITION_KEYS_MAX = 10_000;
 const ACCEPT_JSON = { Accept: "application/json" };
 /** Twice the time that a node gives a request by default. */
 export const ANSWER_TIMEOUT_MS = 10_000;

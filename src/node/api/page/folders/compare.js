@@ -64,12 +64,10 @@ class Comparison {
     checkTwoNames(from, to);
     const exclusions = parseExclusions(this.exclude);
     const command = commandLine("diff", from, to);
-    this.sides = [
-      await readIfChanged(from, sides[0], command, signal),
-      await readIfChanged(to, sides[1], command, signal),
-    ];
+    sides[0] = await readIfChanged(from, sides[0], command, signal);
+    sides[1] = await readIfChanged(to, sides[1], command, signal);
 
-    const [first, second] = this.sides.map(settingsByName);
+    const [first, second] = sides.map(settingsByName);
     const all = [...new Set([...first.keys(), ...second.keys()])].sort();
     const names = all.filter((name) => !isExcluded(exclusions, name));
     if (names.length === 0) {

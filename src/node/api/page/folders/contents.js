@@ -2,7 +2,7 @@
 
 /** @import {EncodedValue, Listed} from "../base/api.js" */
 import { Refusal } from "../base/actions.js";
-import { ask, chunksOf, KEYS_PATH, keyPages, listKey, pages } from "../base/api.js";
+import { ask, CONDITION_KEYS_MAX, chunksOf, KEYS_PATH, keyPages, listKey, pages } from "../base/api.js";
 import { folderOf, sizeText } from "../base/format.js";
 import { serviceOf } from "../base/overview.js";
 import { HELD_VALUE, MARK_TYPE_START, ROLLOUT_KEY } from "../base/own_keys.js";
@@ -11,8 +11,6 @@ import { mayRead } from "../base/session.js";
 /** @typedef {Listed & EncodedValue} Stored */
 /** @typedef {{name: string, revision: number, keys: Stored[]}} Contents The keys of a folder, or one key, at one revision. */
 
-/** The most keys that the condition of a transaction can cover. */
-const FOLDER_KEYS_MAX = 10_000;
 const FOLDER_BYTES_MAX = 32 << 20;
 const RUN_VALUE_START = "once ";
 
@@ -45,7 +43,7 @@ async function refuseMarksAbove(name) {
  * @param {string} prefix @param {string} command @param {AbortSignal | null} signal
  */
 async function streamFolder(prefix, command, signal) {
-  const limits = `${FOLDER_KEYS_MAX.toLocaleString("en")} keys and ${sizeText(FOLDER_BYTES_MAX)}`;
+  const limits = `${CONDITION_KEYS_MAX.toLocaleString("en")} keys and ${sizeText(FOLDER_BYTES_MAX)}`;
   const tooLarge = new FolderTooLarge(`the console reads at most ${limits} of ${prefix}; run ${command}`);
   const response = await ask(KEYS_PATH, { prefix, values: "", limit: "all" }, { signal });
   const chunks = [];
@@ -65,7 +63,7 @@ async function streamFolder(prefix, command, signal) {
   if (end?.count !== keys.length) {
     throw new Refusal(`the listing of ${prefix} ended early; try again`);
   }
-  if (keys.length > FOLDER_KEYS_MAX) {
+  if (keys.length > CONDITION_KEYS_MAX) {
     throw tooLarge;
   }
   return { revision: end.revision, keys };

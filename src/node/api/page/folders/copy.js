@@ -113,7 +113,9 @@ function refuseLostFolders(to, names, found, steps) {
 async function planCopy(request) {
   const { from, to, exclusions } = request;
   const command = copyCommandOf(request);
-  const wanted = settingsToCopy(await readContents(from, command));
+  const source = await readContents(from, command);
+  const wanted = settingsToCopy(source);
+  const sourceNames = new Set(source.keys.map(({ key }) => key.slice(from.length)));
   const target = await readContents(to, command);
   const found = new Map(target.keys.map((stored) => [stored.key.slice(to.length), stored]));
   const names = [...new Set([...wanted.keys(), ...found.keys()])].sort();
@@ -126,7 +128,10 @@ async function planCopy(request) {
   for (const name of names.filter((name) => !isExcluded(exclusions, name))) {
     const key = to + name;
     const original = wanted.get(name);
-    const verb = copyVerb(original, found.get(name), request.deletes);
+    if (original && isFolderName(from) && key.startsWith(from)) {
+      throw new Refusal(`the copy ${key} would be in the source; choose another target`);
+    }
+    const verb = copyVerb(original, found.get(name), request.deletes && !sourceNames.has(name));
     if (verb && inUse.has(key)) {
       steps.push({ verb: "skip", key, revisions: [] });
     } else if (verb) {

@@ -3,7 +3,7 @@
 /** @import {Action} from "../base/actions.js" */
 /** @import {Contents, Stored} from "./contents.js" */
 import { Refusal } from "../base/actions.js";
-import { ApiError, isConflict, TRANSACTION_PATH } from "../base/api.js";
+import { ApiError, isConflict, TRANSACTION_OPERATIONS_MAX, TRANSACTION_PATH } from "../base/api.js";
 import { code, make } from "../base/dom.js";
 import { counted, ttlText } from "../base/format.js";
 import { confirmAction } from "../base/notices.js";
@@ -19,7 +19,6 @@ import { isFolderName } from "./contents.js";
  */
 /** @typedef {{steps: PlanStep[], conditions: object[], operations: object[], tooLarge: Refusal}} Plan */
 
-export const TRANSACTION_OPERATIONS_MAX = 1000;
 const TRANSACTION_BYTES_MAX = 4 << 20;
 const KEY_BYTES_MAX = 1024;
 /** A key that is not in the plan, such as a lock, can also fail its condition. */

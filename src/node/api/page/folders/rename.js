@@ -3,6 +3,7 @@
 /** @import {Action} from "../base/actions.js" */
 /** @import {Plan} from "./plan.js" */
 import { Refusal } from "../base/actions.js";
+import { TRANSACTION_OPERATIONS_MAX } from "../base/api.js";
 import { counted } from "../base/format.js";
 import { heldKeys, isFolderName, readContents } from "./contents.js";
 import {
@@ -11,7 +12,6 @@ import {
   confirmPlan,
   putOperation,
   refuseToolKeys,
-  TRANSACTION_OPERATIONS_MAX,
   unchangedCondition,
   writePlan,
 } from "./plan.js";

@@ -10,13 +10,14 @@ import {
   KEYS_PATH,
   keyPages,
   keyPath,
+  TRANSACTION_OPERATIONS_MAX,
   TRANSACTION_PATH,
 } from "../base/api.js";
 import { button, code, make } from "../base/dom.js";
 import { commonFolder, counted, nameContains, ttlText } from "../base/format.js";
 import { confirmAction } from "../base/notices.js";
 import { serviceOf } from "../base/overview.js";
-import { HELD_VALUE, MARK_TYPE_START, ROLLOUT_FOLDER } from "../base/own_keys.js";
+import { HELD_VALUE, MARK_TYPE_START, ROLLOUT_FOLDER, ROLLOUT_KEY } from "../base/own_keys.js";
 import { readableParts } from "../base/session.js";
 import { write } from "../base/write.js";
 import { looksSecret } from "../keys/previews.js";
@@ -26,7 +27,6 @@ import { countRestored } from "./restored.js";
 
 /** @typedef {{total: number, done: number}} UndoProgress The numbers of keys to write, and of written ones. */
 
-const BATCH_KEYS_MAX = 1000;
 /** A character takes at most three bytes, so a batch stays below the 1 MiB of transaction that every node takes. */
 const BATCH_CHARACTERS_MAX = 250_000;
 const NAMES_SHOWN_MAX = 8;
@@ -49,7 +49,7 @@ export function isStatusKey(key) {
 /** Whether the key was the mark of a large change, a lock or a report. Only its writer may bring it back. @param {Change} change */
 function wasTransient({ key, previous }) {
   if (previous?.expiring) {
-    return key.startsWith(ROLLOUT_FOLDER) || HELD_VALUE.test(previous.expiring.value ?? "");
+    return ROLLOUT_KEY.test(key) || HELD_VALUE.test(previous.expiring.value ?? "");
   }
   return key.endsWith("/") && (previous?.content_type ?? "").startsWith(MARK_TYPE_START);
 }
@@ -148,7 +148,7 @@ async function writeSteps(action, steps, progress) {
     return;
   }
 
-  const body = steps.length <= BATCH_KEYS_MAX ? transactionOf(steps) : null;
+  const body = steps.length <= TRANSACTION_OPERATIONS_MAX ? transactionOf(steps) : null;
   const fits = body !== null && body.length <= BATCH_CHARACTERS_MAX;
   if (fits || steps.length === 1) {
     try {

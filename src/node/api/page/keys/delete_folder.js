@@ -2,7 +2,7 @@
 
 /** @import {Action} from "../base/actions.js" */
 import { act } from "../base/actions.js";
-import { ask, isConflict, KEYS_PATH, keyPages, TRANSACTION_PATH } from "../base/api.js";
+import { ask, CONDITION_KEYS_MAX, isConflict, KEYS_PATH, keyPages, TRANSACTION_PATH } from "../base/api.js";
 import { button, code, make } from "../base/dom.js";
 import { counted } from "../base/format.js";
 import { health } from "../base/health.js";
@@ -20,8 +20,6 @@ const VERSION_OVERHEAD_BYTES = 350;
 /** The versions of other keys may keep the rest of the history's budget. */
 const BUDGET_SHARE = 3 / 4;
 const FOLDER_NAMES_SHOWN_MAX = 5;
-/** The most keys that the condition of a transaction can cover. */
-const CONDITION_KEYS_MAX = 10_000;
 const WITHOUT_CONDITION = "This deletes all keys that the folder has when you agree, even newer ones.";
 
 /** Without its slash, `app` would also delete `apple/`. @param {string} prefix */
