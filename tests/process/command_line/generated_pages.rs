@@ -42,7 +42,7 @@ fn option_line(option: &Arg) -> String {
         meaning += &format!(" [default: {}]", default.display());
     }
     if let Some(variable) = option.get_env() {
-        meaning += &format!(" [variable: `{}`]", variable.display());
+        meaning += &format!(" [`${}`]", variable.display());
     }
     format!("- `{option}`: {meaning}\n")
 }
@@ -84,7 +84,7 @@ impl CommandsPage {
         let about = escaped(&command.get_about().expect("each command has a text").to_string());
         self.text += &format!("### keva {words}\n\n{about}.");
         for alias in command.get_visible_aliases() {
-            self.text += &format!(" Its other name is `{alias}`.");
+            self.text += &format!(" Alias: `{alias}`.");
         }
         self.text += "\n\n";
 
@@ -104,7 +104,7 @@ fn the_page_of_commands_is_current() {
     let command = |name| program.find_subcommand(name).expect("a command");
 
     let mut page = CommandsPage::default();
-    page.text += "# Commands\n\n`keva COMMAND --help` adds examples and exit codes.\n\n";
+    page.text += "# Commands\n\n`keva COMMAND --help` adds examples and exit codes. `$NAME` marks a variable that sets an option.\n\n";
     page.text += "## Options of a node\n\nWithout a command, `keva` runs a node.\n\n";
     page.add_options("the options of a node", program.get_arguments());
     page.text +=
@@ -143,8 +143,9 @@ fn setting_in(line: &str) -> Option<(&str, String)> {
         ("Required. Example", line)
     };
 
-    let (name, _) = assignment.split_once(" = ")?;
-    Some((name, format!("{label}: `{assignment}`\n\n")))
+    let (name, value) = assignment.split_once(" = ")?;
+    let shown = if label == "Default" { value } else { assignment };
+    Some((name, format!("{label}: `{shown}`\n\n")))
 }
 
 /// Comment lines as paragraphs, and those that are indented as code.
