@@ -28,13 +28,6 @@ pub(crate) struct StoredKey {
     pub(crate) value: Vec<u8>,
 }
 
-impl StoredKey {
-    /// Parses the JSON of a key in a listing with values.
-    pub(crate) fn parse(json: &str) -> Result<StoredKey, Error> {
-        serde_json::from_str(json).map_err(Error::bad_reply)
-    }
-}
-
 impl TryFrom<ValuedKey> for StoredKey {
     type Error = String;
 

@@ -102,7 +102,7 @@ impl Preview {
     /// Sets `is_awaited`, given the names of all lock queues.
     pub(super) fn note_queues(&mut self, queues: &BTreeSet<String>) {
         let key = &self.listed.key;
-        let folder = key.trim_end_matches(|character| character != '/');
+        let folder = parent_folder(key);
         self.is_awaited = queues.contains(key) || queues.contains(folder);
     }
 }
@@ -148,6 +148,11 @@ struct QueuesJson {
 struct QueueJson {
     /// What the queue waits for: the key of a lock, or the prefix of a semaphore's slots.
     line: String,
+}
+
+/// The folder that a key is in, with its slash. It is empty for a key without a slash.
+pub(crate) fn parent_folder(key: &str) -> &str {
+    key.trim_end_matches(|character| character != '/')
 }
 
 impl<'a> Listing<'a> {

@@ -3,7 +3,6 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::Serialize;
-use serde_json::{Value, json};
 
 use crate::common::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
@@ -49,13 +48,18 @@ impl ValueField<'_> {
     }
 }
 
-/// Adds the field `value` to a JSON object, or `value_base64` if the value is not text.
-pub(crate) fn with_value(mut object: Value, value: &[u8]) -> Value {
-    match str::from_utf8(value) {
-        Ok(text) => object["value"] = json!(text),
-        Err(_) => object["value_base64"] = json!(BASE64.encode(value)),
+/// A key with its value, to write as a JSON object.
+#[derive(Serialize)]
+pub(crate) struct KeyValueJson<'a> {
+    key: &'a str,
+    #[serde(flatten)]
+    value: ValueField<'a>,
+}
+
+impl<'a> KeyValueJson<'a> {
+    pub(crate) fn of(key: &'a str, value: &'a [u8]) -> KeyValueJson<'a> {
+        KeyValueJson { key, value: ValueField::of(value) }
     }
-    object
 }
 
 /// Decodes the fields `value` and `value_base64` of a snapshot line or a watch event. `None` unless exactly

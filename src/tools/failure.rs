@@ -17,7 +17,7 @@ pub enum Failure {
     /// Keva reports the failure.
     #[error("{reason}")]
     Reported { code: u8, reason: String },
-    /// The exit code needs no message: it is that of the user's command, or the answer of `diff` or `grep`.
+    /// The exit code needs no message: it is that of the user's command, or an answer that the output shows.
     #[error("exit code {0}")]
     Silent(u8),
     /// Nothing has failed, and nothing is left to do: the output is complete, or its reader has left, as in
@@ -103,7 +103,7 @@ impl Failure {
         Failure::Reported { code: EXIT_NO, reason: reason.to_string() }
     }
 
-    /// The answer of `keva diff` or `keva grep` is no. Their output says all, so it has no message.
+    /// The answer of `keva diff`, `grep` or `check` is no. Their output says all, so it has no message.
     pub(super) fn silent_no() -> Failure {
         Failure::Silent(EXIT_FAILED)
     }

@@ -303,3 +303,22 @@ fn a_node_that_missed_the_raise_does_not_ask_for_an_upgrade() {
     world.await_answers(&pipes, 1_000);
     assert_eq!(pipes[0].statuses(), [200]);
 }
+
+/// A node of the last release would stop at an entry of level 6.
+#[test]
+fn a_rejection_needs_no_higher_level_than_the_cluster_has() {
+    let mut cluster = old_cluster(3, 5);
+    cluster.start_all();
+    let leader = cluster.await_leader();
+    let origin = cluster.others(leader)[0];
+    cluster.write(origin, "k", "v");
+    let refused = cluster.start_write(origin, "new", "v");
+    cluster.run(1);
+    for id in cluster.ids() {
+        cluster.faults(id).full.store(true, Ordering::SeqCst);
+    }
+    assert!(matches!(cluster.await_reply(refused).outcome, Outcome::NotApplied(_)));
+    let log = cluster.commands(leader);
+    assert!(log.iter().any(|(.., command)| matches!(command, Command::Transaction(_))), "{log:?}");
+    assert!(log.iter().all(|(.., command)| command.level() <= 5), "{log:?}");
+}

@@ -269,3 +269,24 @@ fn cleanup<'a>(failed: &'a mut Call<'_>, timeout: Duration) -> Call<'a> {
 fn has_no_queue(error: &Error) -> bool {
     matches!(error.kind, ErrorKind::Refused(Refusal::QueueFull | Refusal::Full))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::fake_host::{FakeHost, ScriptedReply};
+    use crate::client::transaction::transaction;
+
+    #[test]
+    fn a_withdrawal_releases_each_key() {
+        let host = FakeHost::default();
+        let done = ScriptedReply::reply(200, r#"{"succeeded":true,"revision":2,"results":[]}"#);
+        host.world().steps.extend([done; 3]);
+        let keys = ["period", "lease"].map(|name| LockKey::new(&host, name, Duration::from_secs(30)));
+        let mut write = transaction(Vec::new(), &[]).prepare(&host);
+        assert_eq!(withdraw(&mut host.client(&[]).call(), &mut write, &keys), Ok(()));
+        let sent = host.world().requests.concat();
+        for name in ["period", "lease"] {
+            assert!(sent.contains(&format!(r#""delete":"{name}""#)), "{sent}");
+        }
+    }
+}

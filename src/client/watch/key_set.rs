@@ -8,12 +8,10 @@ use std::mem;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use serde_json::json;
-
 use crate::client::call::Call;
 use crate::client::error::{Error, ErrorKind};
 use crate::client::host::BootTime;
-use crate::client::value_json::with_value;
+use crate::client::value_json::KeyValueJson;
 use crate::client::watch::progress::{EventKind, WatchProgress};
 use crate::client::watch::stream::{Event, WatchChange, Watched};
 use crate::common::mark;
@@ -97,7 +95,8 @@ impl KeySet {
             if position > 0 {
                 json.push(b',');
             }
-            json.extend(with_value(json!({"key": key}), value).to_string().into_bytes());
+            serde_json::to_writer(&mut json, &KeyValueJson::of(key, value))
+                .expect("writing to memory cannot fail");
         }
         json.extend_from_slice(b"]}\n");
         json
@@ -289,6 +288,8 @@ impl Update {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     /// Takes events like `put 7 a=1 more`. Returns each complete set, and whether it has changed.

@@ -15,8 +15,7 @@ use crate::common::limits::{
 };
 use crate::common::util::numbered_queue::{NumberedQueue, QueueIndex};
 use crate::common::util::time::{LogicalTime, Millis};
-use crate::node::kv::command::Rejection;
-use crate::node::kv::command::Write;
+use crate::node::kv::command::{Rejection, Write};
 use crate::node::kv::payload::{
     HEADER_BYTES, Payload, PayloadError, id_of, idempotency_key_of, is_same_write, stamp_deadline,
 };

@@ -9,7 +9,7 @@ use std::fmt;
 
 use serde_json::Value;
 
-use crate::client::listing::{ListedKey, Probe};
+use crate::client::listing::{ListedKey, Probe, parent_folder};
 use crate::client::scan::Targets;
 use crate::client::{Client, Error};
 use crate::common::limits::KEY_BYTES_MAX;
@@ -285,7 +285,7 @@ impl Directories {
         let mut members = BTreeMap::new();
         client.call().scan_keys(prefix, targets, |page| {
             for ListedKey { key, ttl, .. } in page {
-                let parent = key.trim_end_matches(|character| character != '/');
+                let parent = parent_folder(&key);
                 if let Some(directory) = parent.strip_suffix(self.members)
                     && directory.ends_with('/')
                     && ttl.is_some()

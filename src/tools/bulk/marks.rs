@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::client::Client;
 use crate::client::batch::{Fence, Write};
 use crate::client::error::if_condition_met;
+use crate::client::listing::parent_folder;
 use crate::client::transaction::{Condition, Operation};
 use crate::common::limits::TRANSACTION_OPERATIONS_MAX;
 use crate::common::mark;
@@ -158,7 +159,7 @@ impl Marker {
     /// The marker of a command whose keys begin with `prefix`, and whose input has this checksum.
     pub(crate) fn new(prefix: &str, input: u32) -> Marker {
         Marker {
-            folder: prefix.trim_end_matches(|character| character != '/').to_owned(),
+            folder: parent_folder(prefix).to_owned(),
             content_type: mark::content_type(input),
             held: BTreeMap::new(),
             has_inherited: false,

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::client::Client;
+use crate::client::listing::parent_folder;
 use crate::client::transaction::{Condition, Operation};
 use crate::common::limits::VERSION_OVERHEAD_BYTES;
 use crate::tools::bulk::existing::{Comparison, Existing, ExistingKeys, Reach, Wanted};
@@ -122,7 +123,7 @@ impl<'a> Plan<'a> {
             if step.wanted.is_some() {
                 wanted.insert(&step.key);
             } else if step.decision == Decision::Delete {
-                shrinking.insert(step.key.trim_end_matches(|character| character != '/'));
+                shrinking.insert(parent_folder(&step.key));
             }
         }
 

@@ -8,6 +8,7 @@ use std::io::{IsTerminal as _, stdout};
 
 use crate::client::Client;
 use crate::client::history::Scope;
+use crate::client::listing::parent_folder;
 use crate::tools::bulk::commit::{Committed, Ending, Span};
 use crate::tools::bulk::in_use::Skip;
 use crate::tools::bulk::origin::Origin;
@@ -181,7 +182,7 @@ impl Report {
         }
         report.warn_of_totals();
         // The keys of an import may share the beginning of a name, but the mark is that of their folder.
-        let folder = planner.prefix.trim_end_matches(|character| character != '/');
+        let folder = parent_folder(planner.prefix);
         if let Span::Several { revision_before: Some(revision) } = span
             && !planner.prefix.is_empty()
         {

@@ -381,7 +381,7 @@ impl Directory {
         if error.kind() == ErrorKind::CrossesDevices {
             failure.append(
                 "; use a separate keva pull for a mounted folder, or pull once without \
-                               --validate and --check",
+                 --validate and --check",
             );
         }
         failure

@@ -74,6 +74,9 @@ impl PeriodicCheck {
         if self.is_sick() {
             warn_without_waiting("--check succeeds again");
         }
+        if let Some(runs) = &mut self.runs {
+            runs.on_success();
+        }
         self.health.on_success(BootTime::now());
     }
 
@@ -122,5 +125,14 @@ mod tests {
             assert_eq!(health.on_failure(now) == CheckOutcome::Sick, has_become_sick, "at {second} s");
             assert_eq!(health.is_sick(), is_sick, "at {second} s");
         }
+    }
+
+    #[test]
+    fn a_postponed_check_remembers_its_failure() {
+        let now = BootTime::default();
+        let mut health = healthy_since(now);
+        health.on_failure(now);
+        health.postpone(now);
+        assert_eq!(health.on_failure(now + INTERVAL), CheckOutcome::Sick);
     }
 }

@@ -6,9 +6,9 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use memchr::memmem::Finder;
 
+use crate::client::Client;
 use crate::client::folder::StoredKey;
-use crate::client::listing::{ListedKey, Listing};
-use crate::client::{Client, Error};
+use crate::client::listing::Listing;
 use crate::common::config::pattern_hint;
 use crate::tools::failure::Failure;
 use crate::tools::keys::listing::{Format, print_listing};
@@ -56,8 +56,6 @@ struct Matches<'a> {
     options: &'a Grep,
     finder: Finder<'a>,
     has_match: bool,
-    /// The first error since the last print.
-    error: Option<Error>,
 }
 
 impl Grep {
@@ -65,8 +63,7 @@ impl Grep {
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         self.force.refuse(pattern_hint(&self.prefix))?;
         let text = self.folded(&self.text);
-        let mut matches =
-            Matches { options: self, finder: Finder::new(&*text), has_match: false, error: None };
+        let mut matches = Matches { options: self, finder: Finder::new(&*text), has_match: false };
         print_listing(&mut client, Listing { with_values: true, ..Listing::of(&self.prefix) }, &mut matches)?;
         if matches.has_match { Ok(()) } else { Err(Failure::silent_no()) }
     }
@@ -103,19 +100,15 @@ impl Matches<'_> {
 }
 
 impl Format for Matches<'_> {
-    fn key(&mut self, _: &ListedKey, json: &str, out: &mut Vec<u8>) {
-        match StoredKey::parse(json) {
-            Ok(stored) => {
-                let lines = self.lines_of(&stored);
-                self.has_match |= !lines.is_empty();
-                out.extend_from_slice(lines.as_bytes());
-            }
-            Err(error) => drop(self.error.get_or_insert(error)),
-        }
+    type Line = StoredKey;
+
+    fn key(&mut self, stored: &StoredKey, _: &str, out: &mut Vec<u8>) {
+        let lines = self.lines_of(stored);
+        self.has_match |= !lines.is_empty();
+        out.extend_from_slice(lines.as_bytes());
     }
 
     fn print(&mut self, out: &[u8]) -> Result<(), Failure> {
-        print(out)?;
-        self.error.take().map_or(Ok(()), |error| Err(error.into()))
+        print(out)
     }
 }

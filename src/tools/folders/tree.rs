@@ -5,7 +5,7 @@ use std::num::NonZeroUsize;
 
 use clap::Args;
 
-use crate::client::listing::{ListedKey, Listing};
+use crate::client::listing::{ListedKey, Listing, parent_folder};
 use crate::client::listing_stream::ListingSink;
 use crate::client::watch::check_set_size;
 use crate::client::{Client, Error};
@@ -56,7 +56,7 @@ impl Tree {
     /// Prints the tree.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         self.force.refuse(pattern_hint(&self.prefix))?;
-        let top = self.prefix.trim_end_matches(|character| character != '/');
+        let top = parent_folder(&self.prefix);
         let levels_max = self.depth.map_or(usize::MAX, NonZeroUsize::get);
         let mut rows = Rows { top, levels_max, rows: Vec::new(), path: Vec::new(), keys: 0, bytes: 0 };
         client.call().stream_keys(Listing::of(&self.prefix), &mut rows)?;

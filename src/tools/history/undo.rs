@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use clap::{ArgGroup, Args, value_parser};
 
 use crate::client::history::{Changes, HistoryChange, Previous, Query, Scope};
+use crate::client::listing::parent_folder;
 use crate::client::scan::common_prefix;
 use crate::client::{Client, Refusal};
 use crate::common::util::columns::aligned;
@@ -321,7 +322,7 @@ fn next_commands(scope: Scope<'_>, steps: &[UndoStep<'_>], ending: &Ending) -> S
     };
     let last = written.next_back().unwrap_or(first);
     let prefix = common_prefix(&first.change.key, &last.change.key);
-    let folder = prefix.trim_end_matches(|character| character != '/');
+    let folder = parent_folder(prefix);
     let command = match (*span, *revision, scope) {
         (Span::AtMostOne, Some(revision), _) => next_command::undo(revision, scope),
         (Span::Several { revision_before: Some(before) }, _, Scope::All) if !folder.is_empty() => {

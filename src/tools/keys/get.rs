@@ -173,6 +173,8 @@ struct JsonLines {
 }
 
 impl Format for JsonLines {
+    type Line = ListedKey;
+
     fn key(&mut self, listed: &ListedKey, json: &str, out: &mut Vec<u8>) {
         if listed.key.ends_with('/')
             && let Ok(ValuedKey { key, content_type, .. }) = serde_json::from_str(json)

@@ -157,6 +157,8 @@ impl Lines<'_> {
 }
 
 impl Format for Lines<'_> {
+    type Line = ListedKey;
+
     fn begin(&mut self, _: u64, out: &mut Vec<u8>) {
         self.write_headings(out);
     }
@@ -203,6 +205,8 @@ impl Level<'_> {
 }
 
 impl Format for Level<'_> {
+    type Line = ListedKey;
+
     fn begin(&mut self, _: u64, out: &mut Vec<u8>) {
         self.lines.write_headings(out);
     }
@@ -228,6 +232,8 @@ impl Format for Level<'_> {
 }
 
 impl Format for JsonObject {
+    type Line = ListedKey;
+
     fn begin(&mut self, revision: u64, out: &mut Vec<u8>) {
         write!(out, "{{\"revision\":{revision},\"keys\":[").expect("writing to memory cannot fail");
     }

@@ -1,18 +1,20 @@
 //! Prints a listing piece by piece, so that it need not fit in memory.
 
 use crate::client::Client;
-use crate::client::listing::{ListedKey, Listing};
-use crate::client::listing_stream::ListingSink;
+use crate::client::listing::Listing;
+use crate::client::listing_stream::{ListingLine, ListingSink};
 use crate::tools::failure::Failure;
 
 /// Turns the keys of a listing into the output of a command.
 pub(crate) trait Format {
+    type Line: ListingLine;
+
     /// Appends what comes before the keys. `revision` is that of the first keys.
     fn begin(&mut self, _revision: u64, _out: &mut Vec<u8>) {}
 
     /// Appends the output for one key. `json` is the object that `fields` were parsed from. If it has the key's value,
     /// that is its last field.
-    fn key(&mut self, fields: &ListedKey, json: &str, out: &mut Vec<u8>);
+    fn key(&mut self, fields: &Self::Line, json: &str, out: &mut Vec<u8>);
 
     /// Prints what was appended.
     fn print(&mut self, out: &[u8]) -> Result<(), Failure>;
@@ -35,15 +37,15 @@ pub(crate) fn print_listing(
 }
 
 impl<F: Format> ListingSink for Printer<'_, F> {
-    type Line = ListedKey;
+    type Line = F::Line;
     type Error = Failure;
 
     fn begin(&mut self, revision: u64) {
         self.format.begin(revision, &mut self.out);
     }
 
-    fn key(&mut self, listed: ListedKey, json: &str) {
-        self.format.key(&listed, json, &mut self.out);
+    fn key(&mut self, line: F::Line, json: &str) {
+        self.format.key(&line, json, &mut self.out);
     }
 
     fn flush(&mut self) -> Result<(), Failure> {

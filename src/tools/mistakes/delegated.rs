@@ -62,15 +62,21 @@ impl ClientCall {
     }
 }
 
-/// The words of an argument that may be a script, with [`STEP_END`] after each step. An argument with an open quote is no
-/// script, and so is one word.
+/// The words of an argument that may be a script, with [`STEP_END`] after each step. Text in quotes may be a script too, as
+/// for `su -c`, and a missed call could leave a container on two hosts. systemd shows a script in pieces, which can have an
+/// open quote.
 fn shell_words(argument: &str) -> Vec<String> {
     let mut script = argument.replace("\\\n", "");
     for separator in ["\n", "&&", "||"] {
         script = script.replace(separator, &format!("\n{STEP_END}"));
     }
     let spaced = script.replace(STEP_END, &format!(" {STEP_END} "));
-    shlex::split(&spaced).unwrap_or_else(|| vec![argument.to_owned()])
+    let Some(words) = shlex::split(&spaced) else {
+        return spaced.split_whitespace().map(String::from).collect();
+    };
+    let inner_words =
+        |word: String| if word.contains(char::is_whitespace) { shell_words(&word) } else { vec![word] };
+    words.into_iter().flat_map(inner_words).collect()
 }
 
 /// Whether this name or path is that of a container client.
@@ -118,6 +124,7 @@ mod tests {
             ("sudo podman start -a db", true),
             ("sh -c cd /srv && exec docker compose up", true),
             ("sh -c docker pull app\ndocker run app", true),
+            ("sh -c docker exec db echo \"a b\"; docker start web", true),
             ("systemctl start --wait app", true),
             ("docker exec db pg_ctl start", false),
             ("docker logs -f up", false),
@@ -135,7 +142,8 @@ mod tests {
             ("'/usr/bin/docker' \"run\" app", true),
             ("cd /srv;docker \\\n compose up # it's the stack", true),
             ("# a comment\ndocker run app", true),
-            ("echo 'then; docker run app'", false),
+            ("su app -c 'cd /srv && docker compose up -d'", true),
+            ("# build && it's done\ndocker run app", true),
             ("./app # not docker run", false),
         ] {
             let command = ["sh", "-c", script].map(OsString::from);

@@ -113,10 +113,13 @@ impl Health {
         self.stage = HealthStage::Starting { until: due_at + start_time };
     }
 
-    /// Resets the count of failed health checks. The next check is due after the interval, but no sooner than in a
-    /// second.
+    /// Makes the next check due after the interval, but no sooner than in a second.
     pub(crate) fn postpone(&mut self, now: BootTime) {
         self.due_at = now + self.interval.max(RETRY_PAUSE_MAX);
+    }
+
+    /// Resets the count of failed checks.
+    pub(crate) fn forget_failures(&mut self) {
         self.failures = 0;
     }
 }
@@ -145,6 +148,7 @@ mod tests {
         assert_eq!(state(&health), (true, false, at(25)));
         assert_eq!(health.on_failure(at(25)), tolerated);
         health.postpone(at(26));
+        health.forget_failures();
         assert_eq!(state(&health), (true, false, at(31)));
         assert!(!health.on_success(at(31)), "the failure was forgotten");
 

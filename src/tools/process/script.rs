@@ -155,9 +155,6 @@ impl RepeatedCheck {
         if let Some(run) = &self.run {
             let result = run.result()?;
             self.run = None;
-            if result.is_ok() {
-                self.groups.clear();
-            }
             return Some(result);
         }
         if health.due_at().has_passed()
@@ -166,6 +163,11 @@ impl RepeatedCheck {
             return Some(Err(failure));
         }
         None
+    }
+
+    /// Forgets the stuck runs, because the check works again.
+    pub(crate) fn on_success(&mut self) {
+        self.groups.clear();
     }
 
     /// Kills the current run, which then has no result.

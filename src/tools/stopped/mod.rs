@@ -53,7 +53,7 @@ pub(crate) fn check_files(directory: &Path, is_verbose: bool) -> Result<(), Fail
     let report = check(directory, is_verbose).map_err(Failure::usage)?;
     // The reader may have closed the pipe, as in `keva check | head -1`.
     let _ = writeln!(io::stdout(), "{report}");
-    if report.is_sound() { Ok(()) } else { Err(Failure::failed("")) }
+    if report.is_sound() { Ok(()) } else { Err(Failure::silent_no()) }
 }
 
 /// Working directories on this host.

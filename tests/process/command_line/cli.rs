@@ -248,6 +248,17 @@ fn check_has_its_own_usage() {
 }
 
 #[test]
+fn check_reports_damage_only_on_standard_output() {
+    let directory = scratch();
+    let path = directory.path();
+    assert_eq!(outcome(keva(path).args(["init", "--working-directory", "node"])).0, 0);
+    std::fs::remove_file(path.join("node/hard-state")).expect("it exists");
+    let (code, stdout, stderr) = outcome(keva(path).args(["check", "--working-directory", "node"]));
+    assert_eq!((code, stderr.as_str()), (1, ""));
+    assert!(stdout.contains("hard-state"), "{stdout}");
+}
+
+#[test]
 fn wrong_configuration_is_one_line_and_exit_code_2() {
     let directory = scratch();
     let path = directory.path();

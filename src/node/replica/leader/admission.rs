@@ -23,8 +23,7 @@
 
 use crate::common::limits::{QUEUES_BYTES_MAX, STANDSTILL_MS};
 use crate::node::kv::attribution::client_of;
-use crate::node::kv::command::Rejection;
-use crate::node::kv::command::{Command, Write};
+use crate::node::kv::command::{Command, Rejection, Write};
 use crate::node::kv::payload::{deadline_of, level_of};
 use crate::node::kv::store::Store;
 use crate::node::raft::storage::NodeStorage;

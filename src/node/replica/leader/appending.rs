@@ -3,8 +3,7 @@
 
 use crate::common::limits::memory::Share;
 use crate::common::util::time::LogicalTime;
-use crate::node::kv::command::Rejection;
-use crate::node::kv::command::{Command, Write};
+use crate::node::kv::command::{Command, Rejection, Write};
 use crate::node::kv::payload::{Payload, stamp, stamp_wall_clock};
 use crate::node::kv::session::WriteId;
 use crate::node::raft::raft::ProposeError;

@@ -7,8 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::common::limits::QUOTA_OVERDRAFT_BYTES;
 use crate::common::util::fair_queue::ClientId;
-use crate::node::kv::command::Rejection;
-use crate::node::kv::command::{Command, Operation};
+use crate::node::kv::command::{Command, Operation, Rejection};
 use crate::node::kv::key_marks::{KeyMarks, Keys};
 use crate::node::kv::quotas::Quota;
 use crate::node::raft::storage::NodeStorage;

@@ -19,7 +19,7 @@ use rustix::process::geteuid;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::client::value_json::{decode_value, with_value};
+use crate::client::value_json::{KeyValueJson, decode_value};
 use crate::client::watch::KeySet;
 use crate::common::util::files::{create_private, sync, sync_name, with_suffix};
 use crate::tools::deliver::layers::Layers;
@@ -174,7 +174,7 @@ fn header(body: &str) -> String {
 }
 
 fn encode(layers: Layers<'_>, set: &KeySet) -> String {
-    let keys = Vec::from_iter(set.values.iter().map(|(key, value)| with_value(json!({"key": key}), value)));
+    let keys = Vec::from_iter(set.values.iter().map(|(key, value)| KeyValueJson::of(key, value)));
     let saved = Timestamp::now().as_second();
     let mut json = json!({"prefix": layers.top.0, "saved": saved, "revision": set.revision, "keys": keys});
     if !layers.bases.is_empty() {

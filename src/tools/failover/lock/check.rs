@@ -139,10 +139,11 @@ pub(super) struct Check {
 }
 
 impl Check {
-    /// Kills the current run, and puts off the next one: see [`Health::postpone`].
+    /// Kills the current run, forgets the failures, and puts off the next run.
     pub(super) fn postpone(&mut self) {
         self.runs.cancel();
         self.health.postpone(BootTime::now());
+        self.health.forget_failures();
     }
 
     /// Puts off the first run, and with it the time of `--check-start`, because the service is not up yet.
@@ -165,6 +166,7 @@ impl Check {
     }
 
     fn pass(&mut self) {
+        self.runs.on_success();
         let has_recovered = self.health.on_success(BootTime::now());
         if has_recovered {
             warn("the check succeeds now");
