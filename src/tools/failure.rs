@@ -144,12 +144,17 @@ impl Failure {
     /// Corrects the final exit code of a command that runs with `--detailed-exit-codes`. The code for "not applied"
     /// must be true of all that this process did, not only of its last request, because a script may then run the
     /// command again.
-    pub(super) fn with_detailed_code(self) -> Failure {
-        self.map_own_code(|code| match code {
-            EXIT_NOT_APPLIED if WRITES.may_have_written() => EXIT_UNKNOWN,
-            EXIT_NOT_APPLIED if HAS_STARTED_COMMAND.load(Ordering::SeqCst) => EXIT_FAILED,
-            _ => code,
-        })
+    pub(super) fn with_detailed_code(mut self) -> Failure {
+        if let Failure::Reported { code, .. } | Failure::Silent(code) = &mut self
+            && *code == EXIT_NOT_APPLIED
+        {
+            if WRITES.may_have_written() {
+                *code = EXIT_UNKNOWN;
+            } else if HAS_STARTED_COMMAND.load(Ordering::SeqCst) {
+                *code = EXIT_FAILED;
+            }
+        }
+        self
     }
 
     pub(super) fn cannot_write(path: &Path, error: &io::Error) -> Failure {

@@ -181,10 +181,10 @@ fn an_expiring_key_of_a_user_comes_back_even_below_rollout() {
     let cluster = Cluster::start(1);
     let mut client = cluster.client(0);
     put(&mut client, "rollout/percent?ttl=1d", "10");
-    assert_eq!(client.ask("DELETE", "/v1/storage/keys?prefix=rollout/", &[], b"").status, 200);
+    let deletion = client.ask("DELETE", "/v1/storage/keys?prefix=rollout/", &[], b"");
     let Some(mut console) = Console::open(&format!("{}#/changes", url(&cluster, 0))) else { return };
     console.sees("deleted rollout/percent");
-    console.click("Undo");
+    console.click(&format!("Undo revision {}", deletion.revision().expect("a write has one")));
     console.answer("rollout/percent", "Undo");
     console.sees("Undone");
     assert_eq!(get(&mut client, "rollout/percent"), "10");

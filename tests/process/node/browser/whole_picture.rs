@@ -152,7 +152,7 @@ fn the_help_finds_a_message_and_comes_back_to_the_same_place() {
     console.check_view();
 
     console.browser.run("location.hash = '#/help?topic=api'");
-    console.sees("Folders, search and previews");
+    console.sees("What programs may rely on");
     console.browser.run("scrollTo(0, 3000)");
     console.click("Locks");
     console.sees("Nothing is held");
