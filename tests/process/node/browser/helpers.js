@@ -145,11 +145,6 @@
     };
   }
 
-  /** Turns off the time limits of requests. On a busy machine, axe-core blocks the page for longer than they are. */
-  function liftTimeLimits() {
-    AbortSignal.timeout = () => new AbortController().signal;
-  }
-
   function stallReads() {
     const send = window.fetch;
     window.fetch = (url, options) => {
@@ -192,8 +187,25 @@
     };
   }
 
+  /** When axe-core last ended. It is infinite during a run. */
+  let axeEndedAt = 0;
+
+  // On a busy machine, axe-core blocks the page for longer than a request may take. So a limit begins again after it.
+  AbortSignal.timeout = (milliseconds) => {
+    const limit = new AbortController();
+    const begin = () => {
+      const begunAt = performance.now();
+      const end = () => (axeEndedAt > begunAt ? begin() : limit.abort(new DOMException("", "TimeoutError")));
+      setTimeout(end, milliseconds);
+    };
+    begin();
+    return limit.signal;
+  };
+
   async function faults() {
+    axeEndedAt = Infinity;
     const { violations } = await /** @type {WithAxe} */ (/** @type {unknown} */ (window)).axe.run();
+    axeEndedAt = performance.now();
     const serious = violations.filter(({ impact }) => impact === "serious" || impact === "critical");
     const found = [...errors, ...serious.map(({ id, nodes }) => `${id}: ${nodes[0].html}`)];
     if (document.documentElement.scrollWidth > innerWidth) {
@@ -223,7 +235,6 @@
     requests,
     refuse,
     answerWith,
-    liftTimeLimits,
     stallReads,
     faults,
   });

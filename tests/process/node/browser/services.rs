@@ -298,7 +298,7 @@ fn eight_services() -> Value {
 fn eight_services_are_readable_at_each_width() {
     let cluster = Cluster::start(1);
     let Some(mut console) = Console::open(&format!("{}#/services", url(&cluster, 0))) else { return };
-    console.browser.run(&format!("liftTimeLimits(); answerWith('/v1/services', 200, {})", eight_services()));
+    console.browser.run(&format!("answerWith('/v1/services', 200, {})", eight_services()));
     console.sees("certificate-renewal once ok no job is running");
     console.sees("exit code 3 49h");
     console.sees("exit code 0 blog env ok yes");
