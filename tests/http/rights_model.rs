@@ -147,7 +147,8 @@ impl Model {
                 self.replace(key, revision);
             }
             Step::Restart { from_snapshot, read } => {
-                let tokens = [(ADMIN, Rights::all()), (TOKENS[FILE_TOKEN], rights(&read, &[]))];
+                // Its right to write other keys must reveal nothing.
+                let tokens = [(ADMIN, Rights::all()), (TOKENS[FILE_TOKEN], rights(&read, &["other/"]))];
                 client.restart(&context_with(tokens, None), from_snapshot);
                 self.set_rights(FILE_TOKEN, read, Vec::new(), client.revision());
                 if from_snapshot {
