@@ -63,7 +63,8 @@ class Testbed:
             node.command = cluster.command(node.number, disk=Path("/run"))
             node.start()
         self.await_health()
-        rights = ["--read", PREFIX, "--write", COUNTERS, "--write", LOCK]
+        # The lock is a key, and no folder.
+        rights = ["--read", PREFIX, "--write", COUNTERS, "--write", LOCK, "--force"]
         run(KEVA, "access", "add", "worker", *rights, *AS_ROOT)
 
     def start_workers(self) -> None:
