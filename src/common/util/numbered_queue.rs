@@ -93,7 +93,7 @@ impl<T> NumberedQueue<T> {
 
     fn drop_holes(&mut self) {
         while let Some((_, None)) = self.slots.front() {
-            self.slots.retain_back(self.slots.len() - 1);
+            self.slots.pop_front();
         }
         // One old element must not keep the holes of all later ones.
         if self.slots.len() > 2 * self.len + SPARE_HOLES_MAX {

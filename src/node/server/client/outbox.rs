@@ -241,7 +241,7 @@ impl Outbox {
         let slot = &self.slots[0];
         let ResponseForm { mut persistence, is_head, has_members, cluster, .. } = slot.form;
         self.pending_bytes -= slot.pending_bytes();
-        self.slots.retain_back(self.slots.len() - 1);
+        self.slots.pop_front();
         self.first_id += 1;
         let is_stream = matches!(response.body, Body::Stream(_));
         if is_stream || (closes_when_empty && self.slots.is_empty()) {
