@@ -6,6 +6,12 @@ set -eEuo pipefail
 # shellcheck source=tests/excerpts.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/excerpts.bash"
 
+# This script adds a user who needs no password for sudo. In the throwaway Debian, the script is process 1.
+if (($$ != 1)); then
+    echo 'fresh.sh: this changes the whole system; run "scripts/check.sh fresh", which gives it a throwaway one' >&2
+    exit 2
+fi
+
 user=$1
 shift
 address=127.$((RANDOM % 254 + 1)).$((RANDOM % 256)).$((RANDOM % 254 + 1))
