@@ -8,7 +8,8 @@ readonly WAITING_TESTS=(--test=chaos --test=peers --test=process)
 # The tests with processes that README's command runs.
 readonly EXAMPLES=(basic:: readme:: help::)
 # The tests with processes that depend most on the operating system.
-readonly POSIX_TESTS=(lock:: jobs:: once:: stop_command:: wrappers:: deliver::)
+readonly POSIX_TESTS=(lock:: jobs:: once:: stop_command:: wrappers:: deliver::
+    services::a_child_that_ignores services::a_cleanup_that_ignores)
 # With --examples, the dependencies have the same features as for the simulator.
 readonly BUILD_TEST_PROGRAM=(cargo build --locked --profile=sim --bin=keva --examples)
 

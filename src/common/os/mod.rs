@@ -24,12 +24,19 @@ pub(crate) mod interfaces;
 pub(crate) mod launch;
 #[cfg(not(posix_back_end))]
 mod linux;
+/// POSIX has no call for the signals that another process ignores. So the feature `posix` reads them from `/proc` too.
+#[cfg(all(posix_back_end, not(target_os = "macos")))]
+mod linux {
+    pub(super) mod signal_masks;
+}
 #[cfg(posix_back_end)]
 mod posix;
 pub(crate) mod records;
 
 #[cfg(not(posix_back_end))]
 use self::linux as back_end;
+#[cfg(not(target_os = "macos"))]
+use self::linux::signal_masks;
 #[cfg(posix_back_end)]
 use self::posix as back_end;
 

@@ -11,6 +11,7 @@ pub(crate) mod mounts;
 pub(crate) mod network;
 pub(crate) mod processes;
 pub(crate) mod resident;
+pub(super) mod signal_masks;
 pub(crate) mod signals;
 pub(crate) mod sockets;
 pub(crate) mod usage;

@@ -3,10 +3,13 @@
 #![allow(unsafe_code, reason = "no safe crate has these functions; see the SAFETY comments")]
 
 use std::ffi::{c_int, c_void};
+use std::io;
 use std::sync::atomic::{AtomicI32, Ordering};
-use std::{fmt, fs, io};
 
-use rustix::process::{Pid, Signal};
+use rustix::process::Signal;
+
+pub(crate) use crate::common::os::signal_masks::ignored_by;
+use crate::common::os::signal_masks::{parse_mask, read_status};
 
 /// The terminating signals that a healthy process can receive. Fault signals such as SIGSEGV are excluded,
 /// and so is SIGPIPE, which Rust ignores from the start.
@@ -83,11 +86,6 @@ pub(crate) fn ignored_here() -> u64 {
     parse_mask(&read_status("self"), "SigIgn:")
 }
 
-/// Like [`ignored_here`], for another process.
-pub(crate) fn ignored_by(process: Pid) -> u64 {
-    parse_mask(&read_status(process), "SigIgn:")
-}
-
 /// Whether the process with this ID still exists although it was sent SIGKILL.
 pub(super) fn has_survived_kill(process: &str) -> bool {
     has_pending_kill(&read_status(process))
@@ -100,16 +98,6 @@ fn has_pending_kill(status: &str) -> bool {
     pending & kill_bit != 0
 }
 
-fn read_status(process: impl fmt::Display) -> String {
-    fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default()
-}
-
-/// Parses the mask of signals that follows `label` in `/proc/PID/status`.
-fn parse_mask(status: &str, label: &str) -> u64 {
-    let Some(mask) = status.lines().find_map(|line| line.strip_prefix(label)) else { return 0 };
-    u64::from_str_radix(mask.trim(), 16).unwrap_or(0)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -119,11 +107,5 @@ mod tests {
         assert!(has_pending_kill("SigPnd:\t0000\nShdPnd:\t0100\n"));
         assert!(has_pending_kill("SigPnd:\t0100\nShdPnd:\t4000\n"));
         assert!(!has_pending_kill("SigPnd:\t0000\nShdPnd:\t4000\n"));
-    }
-
-    #[test]
-    fn ignored_signals_are_bits() {
-        assert_eq!(parse_mask("Name:\tkeva\nSigBlk:\t00ff\nSigIgn:\t0000000000001001\n", "SigIgn:"), 0x1001);
-        assert_eq!(parse_mask("Name:\tkeva\n", "SigIgn:"), 0);
     }
 }

@@ -1,4 +1,4 @@
-//! The back end for macOS. It needs only POSIX, and a few extensions that Linux has too.
+//! The back end for macOS. It uses POSIX, and a few extensions.
 
 pub(crate) mod clock;
 pub(crate) mod control_groups;

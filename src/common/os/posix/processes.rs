@@ -3,7 +3,6 @@
 //!
 //! An orphan counts as a descendant if it is in the process group of the latest command, or if an earlier list has shown it
 //! among the descendants. So a daemon escapes if it leaves both its group and its parent between two lists.
-//! If a child process ignores Ctrl-C, `keva` waits until the user presses it again.
 
 use std::collections::BTreeSet;
 use std::iter;
